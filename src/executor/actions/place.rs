@@ -1,5 +1,6 @@
 //! The same place in the binlogs of two servers that have no GTIDs in common (Pseudo-GTID): behind a mark that the primary wrote and all
-//! who log what they apply have, so many of its transactions on. What others wrote counts nowhere.
+//! who log what they apply have, so many of its transactions on. What a server wrote itself counts nowhere; behind what a third one
+//! wrote (a new primary, before its first mark) no place is known.
 
 use crate::{
     core::step::{Place, StepEnd, StepReport},
@@ -11,8 +12,11 @@ use crate::{
 const FILES_MAX: usize = 10;
 /// Events in one answer.
 const AT_ONCE: usize = 5_000;
-/// How marks begin: this group's, and those that orchestrator has written.
-const MARKS: [&str; 2] = ["`mark_", "`_pseudo_gtid_"];
+/// The statement of a mark.
+const DROP: &str = "drop view if exists ";
+/// How the names of marks begin, with what stands before them: this group's, orchestrator's own, and those of its recipes for an event.
+const MARKS: [(&str, &str); 3] =
+    [("quorate.", "mark_"), ("_pseudo_gtid_.", "_asc:"), (".", "_pseudo_gtid_hint__")];
 
 /// A statement that is logged as it stands, whatever the format, and does nothing.
 pub(super) async fn mark(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
@@ -33,6 +37,8 @@ struct Walk {
     last: Option<(String, u64)>,
     /// `server_id` of who wrote it.
     writer: u32,
+    /// `server_id` of whose binlogs these are.
+    own: u32,
     /// Where the last event ended.
     end: u64,
 }
@@ -47,13 +53,15 @@ impl Walk {
     /// `wanted`: a mark, and how many transactions behind it.
     fn take(&mut self, event: &Event, wanted: Option<&(String, u64)>) -> Step {
         let at_goal = |last: &Option<(String, u64)>| wanted.is_some() && last.as_ref() == wanted;
-        if event.begins && event.server_id == self.writer {
+        if event.begins {
             // The one behind the place begins here.
             if at_goal(&self.last) {
                 return Step::Found(event.position);
             }
-            if let Some((_, behind)) = &mut self.last {
-                *behind += 1;
+            match &mut self.last {
+                Some((_, behind)) if event.server_id == self.writer => *behind += 1,
+                _ if event.server_id == self.own => {}
+                last => *last = None,
             }
         }
         if let Some(mark) = &event.mark {
@@ -87,17 +95,23 @@ impl Event {
     }
 }
 
-/// The name of the mark that a statement writes.
+/// The name of the mark that a statement writes. No two may be called alike: a place would be found behind the wrong one.
 fn marked(statement: &str) -> Option<String> {
-    let begins = MARKS.iter().find_map(|mark| statement.find(mark))?;
-    let name = statement[begins + 1..].split('`').next()?;
-    Some(name.to_owned())
+    let statement = match statement.strip_prefix("use ") {
+        Some(rest) => rest.split_once("; ")?.1,
+        None => statement,
+    };
+    let (verb, rest) = statement.split_at_checked(DROP.len())?;
+    let view = rest.split_whitespace().next().filter(|_| verb.eq_ignore_ascii_case(DROP))?.replace('`', "");
+    let (schema, name) = view.split_at(view.find('.')? + 1);
+    let is_mark = MARKS.iter().any(|(ends, begins)| schema.ends_with(ends) && name.starts_with(begins));
+    is_mark.then(|| name.to_owned())
 }
 
 /// Looks from the newest binlog backwards, each from its beginning.
 pub(super) async fn find(run: &mut Run<'_>, wanted: Option<&(String, u64)>) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
-    if !facts.log_bin || !facts.log_replica_updates {
+    if !facts.log_bin || !facts.log_replica_updates && !facts.channels.is_empty() {
         return Err(run.refuse("it does not log what it applies: it has no marks"));
     }
     let files = run.ask("SHOW BINARY LOGS").await?;
@@ -108,7 +122,7 @@ pub(super) async fn find(run: &mut Run<'_>, wanted: Option<&(String, u64)>) -> R
     let mut newer: Vec<(String, u64)> = Vec::new();
     for file in files.iter().rev().take(FILES_MAX) {
         newer.insert(0, (file.clone(), 4));
-        let mut walk = Walk::default();
+        let mut walk = Walk { own: facts.identity.server_id, ..Walk::default() };
         found = through(run, &newer, wanted, &mut walk).await?;
         if found.is_some() || walk.last.is_some() && wanted.is_none_or(|(mark, _)| knows(&walk, mark)) {
             break;
@@ -180,19 +194,30 @@ mod tests {
         ]
     }
 
+    fn on(own: u32) -> Walk {
+        Walk { own, ..Walk::default() }
+    }
+
     #[test]
-    fn a_place_is_found_again_where_others_have_written_between() {
-        let mut walk = Walk::default();
+    fn behind_what_a_third_server_wrote_no_place_is_known() {
+        let mut walk = on(3);
+        log().iter().for_each(|event| assert!(matches!(walk.take(event, None), Step::On)));
+        assert_eq!(walk.last, None);
+    }
+
+    #[test]
+    fn a_place_is_found_again_where_the_server_itself_has_written_between() {
+        let mut walk = on(2);
         log().iter().for_each(|event| assert!(matches!(walk.take(event, None), Step::On)));
         assert_eq!((walk.last.clone(), walk.end), (Some(("mark_7".into(), 2)), 150));
         let at = |behind| {
-            let (mut walk, wanted) = (Walk::default(), ("mark_7".to_owned(), behind));
+            let (mut walk, wanted) = (on(2), ("mark_7".to_owned(), behind));
             log().iter().find_map(|event| match walk.take(event, Some(&wanted)) {
                 Step::Found(position) => Some(position),
                 Step::On => None,
             })
         };
-        assert_eq!((at(0), at(1), at(2)), (Some(120), Some(140), None), "the last place is the end");
+        assert_eq!((at(0), at(1), at(2)), (Some(120), Some(130), None), "the last place is the end");
     }
 
     #[test]
@@ -200,6 +225,20 @@ mod tests {
         assert_eq!(marked("use `quorate`; DROP VIEW IF EXISTS `quorate`.`mark_17`"), Some("mark_17".into()));
         let theirs = "drop view if exists `meta`.`_pseudo_gtid_hint__asc:5:6`";
         assert_eq!(marked(theirs), Some("_pseudo_gtid_hint__asc:5:6".into()));
-        assert_eq!(marked("BEGIN"), None);
+        let automatic = "drop view if exists `_pseudo_gtid_`.`_asc:5a64a70e:00000001:c7b8`";
+        assert_eq!(marked(automatic), Some("_asc:5a64a70e:00000001:c7b8".into()), "not by its schema");
+    }
+
+    #[test]
+    fn what_may_be_written_twice_is_no_mark() {
+        for statement in [
+            "BEGIN",
+            "use `shop`; UPDATE mail SET `mark_read`=1",
+            "DROP VIEW IF EXISTS `shop`.`mark_sheet`",
+            "drop view if exists `meta`.`_pseudo_gtid_view`",
+            "INSERT INTO notes VALUES ('DROP VIEW IF EXISTS quorate.`mark_1`')",
+        ] {
+            assert_eq!(marked(statement), None, "{statement}");
+        }
     }
 }
