@@ -66,7 +66,7 @@ pub struct Derived<'a> {
     /// Its facts, where it answers.
     pub facts: Option<&'a ServerFacts>,
     /// Its direct replicas in service. Those quarantined or replaced are left out, and those in downtime, unless the primary does not
-    /// answer and there is no other: one of them is promoted then, as a last resort.
+    /// answer and no other can say anything of it: one of them is promoted then, as a last resort.
     pub replicas: Vec<Replica<'a>>,
     /// Whether any direct replica, in service or not, hears the primary: a sign of life counts whoever gives it.
     pub heard_by_any: bool,
@@ -100,7 +100,8 @@ impl<'a> Derived<'a> {
             view.cluster.members.keys().filter(|id| !has_result(view, id, &primary.server)).collect();
         let mut replicas: Vec<Replica<'a>> = all.into_iter().filter(|r| in_service(view, r)).collect();
         let is_spared = |r: &Replica<'_>| view.downtimes.contains_key(&r.member.server);
-        if reach == Reach::Answering || !replicas.iter().all(is_spared) {
+        let testifies = |r: &Replica<'_>| !is_spared(r) && (r.receives || r.sign == ReplicaSign::Lost);
+        if reach == Reach::Answering || replicas.iter().any(testifies) {
             replicas.retain(|r| !is_spared(r));
         }
         Some(Self {
