@@ -43,8 +43,9 @@ pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<B
     let left_to_people = state.policy.on_writable_replica == OnWritableReplica::Tell
         // A member of Group Replication or Galera takes writes beside others by its own rules.
         || facts.alliance.is_some()
-        // Whom others follow and who follows nobody was made a primary by a person: two of them are told, and left.
-        || detached && cluster.replicas_of(server).next().is_some();
+        // Whom others follow and who follows nobody was made a primary by a person: two of them are told, and left. Nobody has
+        // made one of a server whose identity is in doubt.
+        || detached && member.state == MemberState::Normal && cluster.replicas_of(server).next().is_some();
     let ours = facts.writable() && member.identity.matches(&facts.identity) && !left_to_people;
     (ours && state.order_of(server).is_none()).then(|| Beside {
         cluster: cluster.id.clone(),
@@ -155,6 +156,18 @@ mod tests {
         // The old primary was closed first: a person is changing roles.
         let closed = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
         assert_eq!(found.order(&samples::id(3), &closed), None);
+    }
+
+    #[test]
+    fn a_source_whose_identity_is_in_doubt_is_no_second_primary() {
+        let mut state = state();
+        cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = Some(samples::id(3));
+        let mut facts = rebooted();
+        facts.channels[0].receiver = Receiver::Stopped;
+        assert_eq!(beside(&state, &samples::id(3), &facts), None);
+        cluster(&mut state).members.get_mut(&samples::id(3)).unwrap().state =
+            MemberState::Changed { what: String::new() };
+        assert!(beside(&state, &samples::id(3), &facts).is_some());
     }
 
     #[test]
