@@ -122,9 +122,9 @@ table! {
         "a permit from before a pause of the process lets statements through after it";
     YoungerSessionLent "younger-session-lent" "P1" ["executor/slot.rs"]
         "a step goes over a session that was opened behind what its permit rests on";
-    SessionNotConfirmed "session-not-confirmed" "P1" ["server/driver.rs"]
+    SessionNotConfirmed "session-not-confirmed" "P1" ["server/driver/promotion.rs"]
         "where a session was opened for a step, its permit is dated anew without asking who leads";
-    ForeignDriverGoesOn "foreign-driver-goes-on" "P1" ["server/driver.rs"]
+    ForeignDriverGoesOn "foreign-driver-goes-on" "P1" ["server/driver/promotion.rs"]
         "a driver acts on although the log has given its recovery to another";
     DelegationNotChecked "delegation-not-checked" "P1" ["server/peer.rs"]
         "a node fences on another's word, without looking whether the log still allows it";
@@ -176,7 +176,7 @@ table! {
         "candidates are compared by what they have executed, not by what they have received";
     FirstSlowStopWins "first-slow-stop-wins" "P6" ["core/operation/promotion/stages.rs"]
         "where all receivers stop slowly, the first that stopped is promoted, whatever the others received";
-    OneAckerTooFewRevoked "one-acker-too-few-revoked" "P6" ["core/plan/choose.rs"]
+    OneAckerTooFewRevoked "one-acker-too-few-revoked" "P6" ["core/plan/choose/loss.rs"]
         "under semi-sync as many unreached ackers are accepted as a commit waits for";
     ShrunkSetAccepted "shrunk-set-accepted" "P6" ["core/plan/marks.rs"]
         "an acker that lost what it had received counts as one that was reached";

@@ -83,7 +83,7 @@ fn start(
     facts: &BTreeMap<ServerId, ServerFacts>,
 ) -> Result<(StartOperation, Vec<String>), Refusal> {
     let cluster = state.find_cluster(&cluster.0)?;
-    let fleet = Fleet::new(cluster, facts).by(&state.policy);
+    let fleet = Fleet::new(cluster, facts).as_they_say().by(&state.policy);
     let (plan, wish) = match ask {
         Resolved::Edges(ask) => {
             let (edges, wish) = arrange::ask::edges(state, &fleet, ask)?;
@@ -141,6 +141,9 @@ fn want(want: pb::arrange_request::tend::Want) -> Want {
         Asked::Skip(_) => Want::Skip,
         Asked::ReceiveAnew(_) => Want::ReceiveAnew,
         Asked::AdoptErrant(_) => Want::AdoptErrant,
+        Asked::RebuildErrant(_) => Want::RebuildErrant,
+        Asked::RenewAccount(_) => Want::RenewAccount,
+        Asked::Acknowledge(on) => Want::Acknowledge(on),
         Asked::Pair(on) => Want::Pair(on),
     }
 }

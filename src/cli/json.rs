@@ -102,7 +102,7 @@ pub fn member(m: &pb::Member) -> Map<String, Value> {
         "role": enum_name(m.role().as_str_name(), "ROLE_"), "status": m.status,
         "source": text(&m.source), "source_server": text(&m.source_server),
         "state": enum_name(m.state().as_str_name(), "MEMBER_STATE_"), "state_text": text(&m.state_text),
-        "datacenter": text(&m.datacenter), "promotion_rule": m.promotion_rule,
+        "datacenter": text(&m.datacenter), "region": text(&m.region), "promotion_rule": m.promotion_rule,
         "downtime": m.downtime.as_ref().map(pause), "tags": sorted(&m.tags), "channels": m.channels,
         "standing_order": text(&m.standing_order),
         "fence_unknown": m.fence_unknown,

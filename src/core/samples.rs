@@ -8,7 +8,10 @@ use crate::{
         analysis::{Class, Code, Evidence, Finding, PrimarySign, ReplicaSign, Verdict},
         plan::marks::{Marks, Remembered},
         replicated::recovery::{Kind, Phase, Recovery},
-        structure::{Cluster, Member, MemberState},
+        structure::{
+            Cluster, Member, MemberState,
+            orders::{Cause, OrderStage, StandingOrder},
+        },
     },
     model::{
         address::Address,
@@ -103,6 +106,21 @@ pub fn recovery(flavor: Flavor) -> Recovery {
         supersedes: None,
         passed_over: vec![],
         voters: vec![],
+    }
+}
+
+/// Standing order 7, on MySQL server `n`, which was replaced and is fenced.
+pub fn order(n: u32) -> StandingOrder {
+    StandingOrder {
+        id: 7,
+        cluster: ClusterId("c".into()),
+        target: member(Flavor::MySql, n).target(),
+        epoch: 1,
+        recovery: 0,
+        semi_sync: false,
+        stage: OrderStage::Fenced,
+        since_ms: 0,
+        cause: Cause::Replaced,
     }
 }
 

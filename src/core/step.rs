@@ -11,6 +11,7 @@ use crate::{
         claim::Claim,
         facts::{SemiSync, ServerFacts},
         gtid::GtidSet,
+        policy::Policy,
         routine::ScheduledEvent,
     },
 };
@@ -28,6 +29,17 @@ pub struct SourceOptions {
     /// is what it held when it was judged.
     pub gtid_slave_pos: Option<String>,
 }
+
+impl SourceOptions {
+    /// As policy has replicas follow.
+    pub fn of(source: &Address, policy: &Policy) -> Self {
+        let (heartbeat_ms, connect_retry_s) = (policy.heartbeat_ms, policy.connect_retry_s);
+        Self { source: source.clone(), heartbeat_ms, connect_retry_s, gtid_slave_pos: None }
+    }
+}
+
+/// A binlog, and a position in it.
+pub type Coordinates = (String, u64);
 
 /// What an operator has done to a server that keeps its place.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +115,18 @@ pub enum Chore {
         /// Name of the mark, and how many.
         behind: Option<(String, u64)>,
     },
+    /// Say where the applier stands in the source's binlogs and in the server's own at one moment.
+    Stand {
+        /// Channel name.
+        channel: String,
+    },
+    /// Apply what stands before a place in the source's binlogs, and stop there.
+    GoOn {
+        /// Channel name.
+        channel: String,
+        /// The place.
+        until: Coordinates,
+    },
     /// Replicate by file and position from there on.
     PointAt {
         /// Channel name.
@@ -118,6 +142,20 @@ pub enum Chore {
     CommitEmpty {
         /// The names.
         set: GtidSet,
+    },
+    /// Make the server's set of GTIDs anew without these, and delete its binlogs (MySQL).
+    RebuildWithout {
+        /// Channel name.
+        channel: String,
+        /// The names.
+        set: GtidSet,
+    },
+    /// Replicate with the account of the node's file from now on.
+    RenewAccount {
+        /// Channel name.
+        channel: String,
+        /// The source that must let it in.
+        options: SourceOptions,
     },
 }
 
@@ -154,9 +192,15 @@ impl fmt::Display for Chore {
             }
             Self::Mark { name } => write!(f, "write the mark {name}"),
             Self::FindPlace { .. } => f.write_str("find a place in its binlogs"),
+            Self::Stand { .. } => f.write_str("say where its applier stands"),
+            Self::GoOn { until: (file, position), .. } => {
+                write!(f, "apply up to {file}:{position}, and stop")
+            }
             Self::PointAt { options, file, position, .. } => {
                 write!(f, "replicate from {}, from {file}:{position} on", options.source)
             }
+            Self::RebuildWithout { set, .. } => write!(f, "delete its binlogs, and forget {set}"),
+            Self::RenewAccount { .. } => f.write_str("replicate with the account of the nodes' files"),
             Self::Unpair { .. } => f.write_str("replicate from nobody"),
             Self::CommitEmpty { set } => write!(f, "commit empty transactions named {set}"),
         }
@@ -360,6 +404,15 @@ pub struct Place {
     pub position: u64,
 }
 
+/// One moment of a replica, in the binlogs of two servers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stand {
+    /// Up to where it has applied its source's binlogs.
+    pub applied: Coordinates,
+    /// Where its own end.
+    pub written: Coordinates,
+}
+
 /// What a finished step has to tell.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct StepReport {
@@ -377,6 +430,9 @@ pub struct StepReport {
     /// The place that was looked for, where it is there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Place>,
+    /// Where the server stood, where that was asked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stand: Option<Stand>,
 }
 
 /// How a step ended. A time-out is unknown: the statement may still land.

@@ -1,11 +1,13 @@
 //! What each action is in SQL. One function an action; the order of its statements is the recipe.
 
 mod apply;
+mod coordinates;
 mod events;
 mod fence;
 mod mark;
 mod place;
 mod point;
+mod rebuild;
 mod receiver;
 mod semi_sync;
 mod sessions;

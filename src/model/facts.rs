@@ -91,6 +91,11 @@ impl ServerFacts {
         all
     }
 
+    /// The channel of this name.
+    pub fn channel(&self, name: &str) -> Option<&Channel> {
+        self.channels.iter().find(|channel| channel.name.eq_ignore_ascii_case(name))
+    }
+
     /// The channel that receives from that source; of several the one of this name.
     pub fn channel_from(&self, source: &Identity, address: &Address, name: &str) -> Option<&Channel> {
         self.channels.iter().filter(|c| c.is_from(source, address)).min_by_key(|c| c.name != name)
@@ -98,6 +103,11 @@ impl ServerFacts {
 }
 
 impl Channel {
+    /// Whether it is connected, and applies.
+    pub fn replicates(&self) -> bool {
+        self.receiver == Receiver::Running && self.applier_running
+    }
+
     /// Whether it receives from that source.
     pub fn is_from(&self, source: &Identity, address: &Address) -> bool {
         match (&self.source_uuid, &source.server_uuid) {

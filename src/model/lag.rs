@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Longest query, and longest name of a table.
-const QUERY_MAX: usize = 1_000;
+use super::query;
 
 /// What policy has the lag of replicas read from, in place of what they say themselves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,16 +19,11 @@ pub enum LagSource {
 impl LagSource {
     /// Whether it can be asked of a server; the sentence names the key.
     pub fn check(&self) -> Result<(), String> {
-        let why = match self {
-            Self::Table(name) if table(name).is_none() => "its `table` is not DATABASE.TABLE",
-            Self::Query(sql) if sql.len() > QUERY_MAX => "its `query` has more than 1000 characters",
-            Self::Query(sql) if !sql.trim_start().to_ascii_lowercase().starts_with("select ") => {
-                "its `query` is not a SELECT"
-            }
-            Self::Query(sql) if sql.contains(';') => "its `query` must be one statement, without `;`",
-            _ => return Ok(()),
+        let checked = match self {
+            Self::Table(name) => table(name).map(drop).ok_or("its `table` is not DATABASE.TABLE".to_owned()),
+            Self::Query(sql) => query::check(sql).map_err(|why| format!("its `query` {why}")),
         };
-        Err(format!("policy key `lag_by`: {why}"))
+        checked.map_err(|why| format!("policy key `lag_by`: {why}"))
     }
 
     /// What is asked. Only differences of `ts` count, so that its time zone does not matter.

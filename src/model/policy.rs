@@ -171,6 +171,8 @@ const ADDED: &[(&str, &str, u32)] = &[
     ("demote_isolated_ms", "0", 4),
     ("binlog_marks_ms", "0", 5),
     ("lag_by", "null", 5),
+    ("datacenter_query", "null", 6),
+    ("failover_lag_max_s", "0", 6),
     ("moves_at_once", "32", 3),
     ("on_dead_source", r#""move""#, 3),
     ("on_writable_replica", r#""close""#, 2),
@@ -307,6 +309,12 @@ pub struct Policy {
     /// seconds; null: what the servers say themselves. Default null.
     #[serde(skip_serializing_if = "is_default")]
     pub lag_by: Option<LagSource>,
+    /// A `SELECT` of a server's datacenter and, in a second column, its region; `datacenters` and `regions` come first. Default null.
+    #[serde(skip_serializing_if = "is_default")]
+    pub datacenter_query: Option<String>,
+    /// No failover to a server that lags more by `lag_by`, unless `loss` is waived; 0: any lag. Default 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failover_lag_max_s: u64,
 }
 
 /// Longest time that a policy may name: 366 days.
@@ -373,6 +381,8 @@ impl Default for Policy {
             demote_isolated_ms: 0,
             binlog_marks_ms: 0,
             lag_by: None,
+            datacenter_query: None,
+            failover_lag_max_s: 0,
         }
     }
 }
@@ -397,6 +407,11 @@ impl Policy {
         added.map(|(.., level)| *level).max().unwrap_or(1)
     }
 
+    /// Whether servers have datacenters.
+    pub fn knows_datacenters(&self) -> bool {
+        !self.datacenters.is_empty() || self.datacenter_query.is_some()
+    }
+
     /// The keys whose value differs in `to`, in words: `lag_s 10 -> 30`.
     pub fn changes(&self, to: &Self) -> Vec<String> {
         let (before, after) = (self.keys(), to.keys());
@@ -419,6 +434,8 @@ impl Policy {
         sinks::check(&self.sinks)?;
         self.ask_first.as_ref().map_or(Ok(()), AskFirst::check)?;
         self.lag_by.as_ref().map_or(Ok(()), LagSource::check)?;
+        let asked = self.datacenter_query.as_deref().map_or(Ok(()), super::query::check);
+        asked.map_err(|why| format!("policy key `datacenter_query` {why}"))?;
         at_least("primary_probe_interval_ms", self.primary_probe_interval_ms, 50)?;
         at_least("replica_probe_interval_ms", self.replica_probe_interval_ms, 100)?;
         at_least("inventory_interval_ms", self.inventory_interval_ms, 1_000)?;
@@ -456,6 +473,7 @@ impl Policy {
         }
         within("connect_retry_s", self.connect_retry_s, TIME_MS_MAX / 1_000)?;
         within("lag_s", self.lag_s, TIME_MS_MAX / 1_000)?;
+        within("failover_lag_max_s", self.failover_lag_max_s, TIME_MS_MAX / 1_000)?;
         within("breaker_recoveries", self.breaker_recoveries.into(), KEPT_MAX)?;
         within("semi_sync_acks", self.semi_sync_acks.into(), ACKS_MAX)?;
         within("moves_at_once", self.moves_at_once.into(), KEPT_MAX)?;

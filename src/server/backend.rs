@@ -9,7 +9,7 @@ mod starting;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::join_all};
+use futures::StreamExt;
 use tokio::sync::watch;
 use tonic::service::Interceptor;
 
@@ -23,7 +23,7 @@ use crate::{
         agreement::DatedVerdict,
         refusal::Refusal,
         replicated::{Change, Outcome, State, state::FEATURE_LEVEL},
-        structure::{Cluster, Member},
+        structure::Cluster,
     },
     model::{
         address::Address,
@@ -194,15 +194,8 @@ impl Backend for NodeBackend {
     }
 
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
-        let members: Vec<Member> = self.raft.read(|state| {
-            let found = state.clusters.get(cluster);
-            found.into_iter().flat_map(|cluster| cluster.members.values().cloned()).collect()
-        });
-        let read = members.into_iter().map(|member| async move {
-            let said = self.tools.within(READ, self.tools.ports.servers.read(&member.address)).await?.ok()?;
-            member.identity.matches(&said.identity).then_some((member.server, said))
-        });
-        join_all(read).await.into_iter().flatten().collect()
+        let said = self.observer.ask_all(&self.tools, cluster, READ).await;
+        said.into_iter().map(|(server, facts)| (server, Arc::unwrap_or_clone(facts))).collect()
     }
 
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {

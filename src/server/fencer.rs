@@ -11,15 +11,15 @@ use std::{
 
 use crate::{
     core::{
+        operation::warrant::Warrant,
         plan::place::{self, Beside},
         replicated::{Change, StepRecord},
         step::{Action, Step, StepEnd},
         structure::orders::{Cause, OrderStage, StandingOrder},
     },
-    executor::Permit,
     mistake::{Mistake, planted},
     model::{facts::ServerFacts, server::ServerId},
-    server::{group::SELF, tools::Tools},
+    server::{driver::Driver, group::SELF, tools::Tools},
 };
 
 /// Bound of one attempt.
@@ -119,25 +119,16 @@ impl Fencer {
     }
 
     async fn fence(&self, order: StandingOrder) {
-        let confirmed = match self.tools.barrier_over_session(&order.target, ATTEMPT).await {
-            Ok(began) => began,
-            Err(error) => {
-                tracing::warn!(server = %order.target.address, error, "it cannot be fenced by this node");
-                return;
-            }
-        };
-        let stands = self.tools.read(|state| {
-            let primary = state.clusters.get(&order.cluster).and_then(|c| c.primary.clone());
-            state.orders.contains_key(&order.id) && primary.as_ref() != Some(&order.target.server)
-        });
-        if !stands {
-            return;
-        }
-        let term = self.tools.leads().term;
-        let permit = Permit::new(format!("order {}", order.id), order.id, term, confirmed, ATTEMPT);
+        let driver = Driver::new(&self.tools, self.tools.leads().term, Warrant::Fence(order.id));
         let step = Step { target: order.target.clone(), action: Action::Fence };
         let began_ms = self.tools.now_ms();
-        let end = self.tools.ports.servers.run(permit, step.clone(), ATTEMPT).await;
+        let end = match driver.step(step.clone(), ATTEMPT).await {
+            Ok(end) => end,
+            Err(_) if !driver.stands() => return,
+            Err(why) => {
+                return tracing::warn!(server = %order.target.address, %why, "it cannot be fenced by this node");
+            }
+        };
         tracing::warn!(order = order.id, step = %step, end = %end, "{}", order.cause.subject());
         if end.is_done() && order.stage == OrderStage::Waiting {
             self.advance(&order).await;

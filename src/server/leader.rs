@@ -11,12 +11,13 @@ mod events;
 pub mod gather;
 mod level;
 mod newcomers;
+mod operations;
 mod orders;
 mod recoveries;
 mod refusals;
 mod rescue;
 mod second_step;
-mod sequences;
+mod sites;
 pub mod start;
 mod upkeep;
 mod witness;
@@ -222,8 +223,9 @@ pub fn lead(tools: Tools, observer: ObserverHandle, discovery: Arc<Discovery>) -
         gathering: BTreeMap::new(),
         takeovers: BTreeMap::new(),
         orders: BTreeSet::new(),
-        sequences: BTreeMap::new(),
+        operations: BTreeMap::new(),
         rescues: Default::default(),
+        sites: None,
         witnesses: BTreeSet::new(),
         refusals: Refusals::default(),
         consents: consent::Consents::default(),
@@ -253,8 +255,10 @@ struct Leader {
     /// Standing orders a worker is busy with.
     orders: BTreeSet<u64>,
     /// Operations a worker is busy with.
-    sequences: BTreeMap<u64, AbortHandle>,
+    operations: BTreeMap<u64, AbortHandle>,
     rescues: rescue::Rescues,
+    /// Asks servers where they stand.
+    sites: Option<tokio::task::AbortHandle>,
     /// Clusters whose witness a worker is busy with.
     witnesses: BTreeSet<ClusterId>,
     refusals: Refusals,
@@ -311,7 +315,7 @@ impl Leader {
         self.gathering.clear();
         self.takeovers.clear();
         self.orders.clear();
-        self.sequences.clear();
+        self.operations.clear();
         self.rescues.done();
         self.witnesses.clear();
         self.refusals = Refusals::default();
@@ -359,13 +363,14 @@ impl Leader {
     /// What time and the log ask for.
     fn tend(&mut self) {
         while self.work.try_join_next().is_some() {}
-        self.stop_sequences();
+        self.stop_operations();
         self.tend_recoveries();
         self.tend_orders();
         self.tend_rescues();
-        self.tend_sequences();
+        self.tend_operations();
         self.tend_witnesses();
         self.tend_upkeep();
+        self.tend_sites();
         self.tend_level();
     }
 

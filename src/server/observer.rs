@@ -173,7 +173,10 @@ impl Observer {
         let Some(scene) = self.scenes.get(&id) else { return };
         self.tell_answered(scene, &server);
         match scene.primary.as_ref() == Some(&server) {
-            true => self.look_after_replicas(&id),
+            true => {
+                self.ask_lost_sources(&id);
+                self.look_after_replicas(&id);
+            }
             false => self.ask_those_behind(&id, &server),
         }
         self.judge(&id);
@@ -264,6 +267,20 @@ impl Observer {
         }
     }
 
+    /// Sources that have just gone are asked at the primary's pace, and their replicas with them: MySQL's still say that they receive in
+    /// the first moment, and the next look at them would be a second away.
+    fn ask_lost_sources(&self, id: &ClusterId) {
+        let Some(scene) = self.scenes.get(id) else { return };
+        for (server, watched) in scene.just_gone(self.tools.now_ms()) {
+            let is_source = self.tools.read(|state| {
+                state.clusters.get(id).is_some_and(|cluster| cluster.replicas_of(server).next().is_some())
+            });
+            if is_source {
+                watched.probe.reprobe();
+            }
+        }
+    }
+
     /// Another source that is gone: whether its replicas have lost it is read at once.
     fn ask_those_behind(&self, id: &ClusterId, server: &ServerId) {
         let Some(scene) = self.scenes.get(id) else { return };
@@ -344,6 +361,11 @@ impl Observer {
             }
             Input::Ailing { cluster, reply } => {
                 let _ = reply.send(self.with_view(&cluster, self.tools.now_ms(), ailing::seen));
+            }
+            Input::Reprobe(cluster) => self.scenes.get(&cluster).into_iter().for_each(Scene::reprobe),
+            Input::Answers { cluster, since_ms, reply } => {
+                let _ = reply
+                    .send(self.scenes.get(&cluster).map(|scene| scene.answers(since_ms)).unwrap_or_default());
             }
             Input::Inventory(servers) => servers.iter().for_each(|server| self.inventory(server)),
         }

@@ -202,6 +202,14 @@ pub trait Servers: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<Written>, String>> {
         Box::pin(std::future::ready(Err("binlogs are not read here".to_owned())))
     }
+    /// The first row of its answer to a query of people's own, over a connection of its own.
+    fn query<'a>(
+        &'a self,
+        _address: &'a Address,
+        _sql: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+        Box::pin(std::future::ready(Err("no queries are run here".to_owned())))
+    }
     /// Keeps an executor session to it from now on.
     fn prepare(&self, target: &Target);
     /// Keeps none any more.

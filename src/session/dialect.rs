@@ -254,7 +254,7 @@ impl Profile {
         }
     }
 
-    fn binlog_status(&self) -> &'static str {
+    pub(crate) fn binlog_status(&self) -> &'static str {
         match self.flavor {
             // Renamed in 8.2.0; gone under the old name in 8.4 (MySQL 8.4 manual, 15.7.7.1).
             Flavor::MySql if self.version.at_least((8, 2, 0)) => "SHOW BINARY LOG STATUS",

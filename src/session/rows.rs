@@ -66,6 +66,11 @@ impl<'a> Row<'a> {
         self.values.get(at)?.as_deref()
     }
 
+    /// All values, in the order of the columns.
+    pub fn values(&self) -> &'a [Option<String>] {
+        self.values
+    }
+
     /// The value of a row of one column, whatever that is called.
     pub fn only(&self) -> Option<&'a str> {
         match self.values {

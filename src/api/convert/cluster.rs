@@ -229,6 +229,11 @@ impl MemberView<'_> {
             state: state.into(),
             state_text,
             datacenter: self.datacenter(member),
+            region: self
+                .state
+                .and_then(|state| state.region_of(&self.datacenter(member)))
+                .unwrap_or_default()
+                .to_owned(),
             promotion_rule: self
                 .state
                 .map(|s| s.rule_of(&member.server))
@@ -290,8 +295,12 @@ impl MemberView<'_> {
             if is_primary { policy.primary_probe_interval_ms } else { policy.replica_probe_interval_ms };
         let fresh = answers && age_ms <= interval.saturating_mul(3);
         let of_primary = primary.and_then(|p| self.live.get(p)).and_then(|o| o.facts.as_ref());
+        // One that took writes and had no source has got nothing since but what it wrote itself.
+        let is_settled = |primary: &ServerFacts| primary.writable() && primary.channels.is_empty();
         let ahead = match of_primary {
-            Some((of_primary, its_age_ms)) if !is_primary && fresh && *its_age_ms <= age_ms => {
+            Some((of_primary, its_age_ms))
+                if !is_primary && fresh && (*its_age_ms <= age_ms || is_settled(of_primary)) =>
+            {
                 ahead_of(facts, of_primary)
             }
             _ => String::new(),
@@ -421,6 +430,23 @@ fn attempt_text(end: &AttemptEnd) -> String {
 mod tests {
     use super::*;
     use crate::{core::samples, model::server::Flavor};
+
+    #[test]
+    fn errant_transactions_show_whoever_was_read_last() {
+        let own = samples::set(&format!("{}:1", samples::id(2)));
+        let replica = ServerFacts { executed: own.clone(), ..samples::facts(Flavor::MySql, 2) };
+        for age_ms in [10, 200] {
+            let read = |facts, age_ms| LiveServer {
+                facts: Some((facts, age_ms)),
+                last_attempt: Some((AttemptEnd::Answered, age_ms)),
+            };
+            let primary = read(samples::facts(Flavor::MySql, 1), 100);
+            let live =
+                BTreeMap::from([(samples::id(1), primary), (samples::id(2), read(replica.clone(), age_ms))]);
+            let shown = whole(&State::default(), &samples::cluster(Flavor::MySql, 2), &live, &[], 1);
+            assert_eq!(shown.members[1].live.as_ref().unwrap().gtid_ahead, own.to_string(), "{age_ms}");
+        }
+    }
 
     #[test]
     fn a_server_that_was_read_a_moment_ago_and_refuses_now_is_not_well() {

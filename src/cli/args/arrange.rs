@@ -7,7 +7,7 @@ use crate::cli::duration::{Span, span, span_or_none};
 /// One wish each.
 #[derive(Debug, Subcommand)]
 pub enum ArrangeVerb {
-    /// Move replicas below another server, or up beside their source. By GTID; all of them, or none.
+    /// Move replicas below another server, or up beside their source. All of them, or none.
     #[command(
         group = ArgGroup::new("who").required(true).args(["servers", "replicas_of"]),
         group = ArgGroup::new("where").required(true).args(["below", "up"]),
@@ -211,7 +211,7 @@ pub enum ArrangeVerb {
     },
     /// Show transactions that a server holds and the primary lacks.
     #[command(
-        after_help = "--adopt lets the primary commit empty transactions of these names (MySQL): nobody asks for them any more, and the\nserver may be promoted. What they wrote stays on that server alone."
+        after_help = "--adopt lets the primary commit empty transactions of these names (MySQL): nobody asks for them any more, and the\nserver may be promoted. What they wrote stays on that server alone. Names with a tag need the grant TRANSACTION_GTID_TAG."
     )]
     Errant {
         /// A server, or a cluster for all of its servers.
@@ -219,6 +219,9 @@ pub enum ArrangeVerb {
         /// Make those of this server known to the cluster, as empty ones.
         #[arg(long)]
         adopt: bool,
+        /// Let this server forget their names instead. Its binlogs are deleted.
+        #[arg(long, conflicts_with = "adopt")]
+        rebuild: bool,
         /// How it is done.
         #[command(flatten)]
         way: Way,
@@ -246,6 +249,8 @@ pub enum Threads {
     Skip,
     /// What was received and not applied is thrown away and received anew.
     Reset,
+    /// They log in with the account of the nodes' files from now on, once the source has let that in.
+    RenewAccount,
 }
 
 /// On or off.

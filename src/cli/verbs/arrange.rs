@@ -77,6 +77,7 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Res
                 Threads::Stop => Want::Replicate(false),
                 Threads::Restart => Want::Restart(true),
                 Threads::Skip => Want::Skip(true),
+                Threads::RenewAccount => Want::RenewAccount(true),
                 Threads::Reset => Want::ReceiveAnew(true),
             };
             (tend(server, want), way)
@@ -90,6 +91,9 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Res
         ArrangeVerb::FlushLogs { server, way } => (tend(server, Want::FlushLogs(true)), way),
         ArrangeVerb::PurgeLogs { server, before, way } => {
             (tend(server, Want::PurgeLogs(before.unwrap_or_default())), way)
+        }
+        ArrangeVerb::Errant { target, rebuild: true, way, .. } => {
+            (tend(target, Want::RebuildErrant(true)), way)
         }
         ArrangeVerb::Errant { target, adopt: false, .. } => return errant::run(session, out, target).await,
         ArrangeVerb::Errant { target, way, .. } => (tend(target, Want::AdoptErrant(true)), way),

@@ -49,7 +49,7 @@ pub fn seen(view: &View<'_>) -> Ailing {
 
 /// Whoever does not answer this node, the primary included, where servers have datacenters: one that is lost is told as a whole.
 fn away<'a>(view: &'a View<'_>) -> impl Iterator<Item = ServerId> + 'a {
-    let placed = move |member: &&Member| member.datacenter.is_some() || !view.policy.datacenters.is_empty();
+    let placed = move |member: &&Member| member.datacenter.is_some() || view.policy.knows_datacenters();
     let is_away = move |member: &&Member| {
         let last = view.observations.get(&member.server).and_then(|seen| seen.last_attempt.as_ref());
         last.is_some_and(|(_, end)| {

@@ -1,127 +1,102 @@
-//! The life of an operation: which jobs come next, and how one of them goes on, by what the servers say now. Nothing is remembered
-//! between two looks, so that whoever leads next goes on from what it finds.
+//! Work on servers that goes one step after the other, each chosen by how the last one ended: a job of an operation, a rejoin, a
+//! witness. Nothing of it outlives its leader: the next one begins it anew, and finds done what is done.
+
+mod by_gtid;
+mod by_position;
+pub mod job;
+pub mod rejoin;
+#[cfg(test)]
+mod tests;
+pub mod witness;
 
 use crate::{
     core::{
-        plan::arrange::rules::must_hold,
-        replicated::{Course, Deed, Job, Operation, State},
-        structure::{MemberState, Target},
+        replicated::{Change, State},
+        step::{Action, Step, StepReport},
+        structure::Target,
     },
-    model::{
-        facts::{Receiver, ServerFacts},
-        server::ServerId,
-    },
+    model::facts::ServerFacts,
 };
 
-/// What an operation needs next.
+/// Bound of one step, milliseconds.
+const STEP_MS: u64 = 5_000;
+/// Bound of pointing a server, its connection included.
+const POINT_MS: u64 = 15_000;
+
+/// Says what is done next.
+pub trait Sequence: Send {
+    /// `last`: how the turn before ended; an empty report before the first. An error ends it, in a sentence.
+    fn next(&mut self, last: Ended, now: &Now<'_>) -> Result<Turn, String>;
+}
+
+/// What a sequence may look at.
+pub struct Now<'a> {
+    /// As it is applied here.
+    pub state: &'a State,
+    /// This node's milliseconds.
+    pub ms: u64,
+}
+
+/// What the driver does for it.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Next {
-    /// These jobs, side by side.
-    Do(Vec<Job>),
-    /// These stages, one after the other, the jobs of each side by side: they take back what may have been begun.
-    TakeBack(Vec<Vec<Job>>),
-    /// Its end, on record.
-    Finish,
-    /// Nothing.
-    Over,
+pub enum Turn {
+    /// A step, within so many milliseconds.
+    Run(Step, u64),
+    /// An entry of the log.
+    Commit(Change),
+    /// Nothing, for so many milliseconds.
+    Pause(u64),
+    /// Nothing any more: what was done, in words.
+    Done(String),
 }
 
-/// What that is. While a recovery of the cluster runs: nothing.
-pub fn next(state: &State, operation: &Operation) -> Next {
-    let cluster = state.clusters.get(&operation.cluster).filter(|cluster| cluster.slot.is_none());
-    if cluster.is_none() {
-        return Next::Over;
+impl Turn {
+    fn run(target: &Target, action: Action, within_ms: u64) -> Self {
+        Self::Run(Step { target: target.clone(), action }, within_ms)
     }
-    match &operation.course {
-        Course::Running => match operation.stages.get(operation.stage) {
-            Some(jobs) => Next::Do(jobs.clone()),
-            None => Next::Finish,
-        },
-        Course::Undoing { .. } => {
-            let back = |job: &Job| homeward(state, operation, job);
-            Next::TakeBack(operation.begun().map(|jobs| jobs.iter().filter_map(back).collect()).collect())
-        }
-        _ => Next::Over,
+
+    fn read(target: &Target) -> Self {
+        Self::run(target, Action::ReadFacts, STEP_MS)
     }
 }
 
-/// The job that takes another one back. Where a server's former source was replaced, or is aside, it goes below the primary;
-/// nothing where it became the primary itself.
-fn homeward(state: &State, operation: &Operation, job: &Job) -> Option<Job> {
-    let cluster = state.clusters.get(&operation.cluster)?;
-    let primary = cluster.primary.as_ref()?;
-    let mut back = job.undone_by()?;
-    let Deed::Follow { to, .. } = &mut back.deed else { return Some(back) };
-    let serves = |server: &ServerId| {
-        let member = cluster.members.get(server);
-        member.is_some_and(|member| member.state == MemberState::Normal) && state.order_of(server).is_none()
-    };
-    if !serves(to) {
-        *to = primary.clone();
-    }
-    let is_free = job.server != *primary && job.server != *to && state.order_of(&job.server).is_none();
-    is_free.then_some(back)
+/// How a turn ended.
+pub type Ended = Result<StepReport, NotDone>;
+
+/// A turn that was not seen done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NotDone {
+    /// In a sentence.
+    pub why: String,
+    /// It may have changed something, or still may.
+    pub may_land: bool,
 }
 
-/// What a server needs next on its way below another one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Move {
-    /// Nothing: it follows that one.
-    There,
-    /// That one lacks so many transactions that this one has. It is waited for.
-    Wait(u64),
-    /// Its receiver is stopped, so that it gets no further ahead.
-    Stop,
-    /// It is pointed there.
-    Point,
-}
-
-/// `below` was read before `above`.
-pub fn step(below: &ServerFacts, channel: &str, above: &ServerFacts, source: &Target) -> Move {
-    let found = below.channels.iter().find(|found| found.name == channel);
-    let receives = found.is_some_and(|found| found.receiver != Receiver::Stopped);
-    let there = found.is_some_and(|found| {
-        found.source == source.address && found.receiver == Receiver::Running && found.applier_running
-    });
-    let needed = must_hold(below);
-    match above.executed.contains(&needed) {
-        _ if there => Move::There,
-        false => Move::Wait(above.executed.lacks(&needed)),
-        true if receives => Move::Stop,
-        true => Move::Point,
+impl From<NotDone> for String {
+    fn from(not_done: NotDone) -> Self {
+        not_done.why
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{core::samples, model::server::Flavor};
+/// What the server said at the end of the last step.
+fn facts(last: Ended) -> Result<ServerFacts, String> {
+    last?.facts.map(|facts| *facts).ok_or_else(|| "the server gave no facts".to_owned())
+}
 
-    /// Server 3, which follows server 1 and holds that, on its way below server 2.
-    fn way(receiver: Receiver, held: &str) -> Move {
-        let of_primary = |until: &str| samples::set(&format!("{}:1-{until}", samples::id(1)));
-        let mut below = samples::facts(Flavor::MySql, 3);
-        below.executed = of_primary(held);
-        below.executed.merge(&samples::set(&format!("{}:1-2", samples::id(3))));
-        below.channels[0].receiver = receiver;
-        let mut above = samples::facts(Flavor::MySql, 2);
-        above.executed = of_primary("10");
-        step(&below, "", &above, &samples::member(Flavor::MySql, 2).target())
+/// Turns that are known beforehand; the first that fails ends them.
+struct Listed {
+    turns: std::vec::IntoIter<Turn>,
+}
+
+impl Listed {
+    fn new(turns: Vec<Turn>) -> Self {
+        Self { turns: turns.into_iter() }
     }
+}
 
-    #[test]
-    fn a_server_receives_until_its_new_source_has_come_as_far() {
-        assert_eq!(way(Receiver::Running, "12"), Move::Wait(2));
-        assert_eq!(way(Receiver::Running, "10"), Move::Stop);
-        // It got a little further before it stopped.
-        assert_eq!(way(Receiver::Stopped, "11"), Move::Wait(1));
-        assert_eq!(way(Receiver::Stopped, "9"), Move::Point, "what it wrote itself is asked for by nobody");
-    }
-
-    #[test]
-    fn who_is_there_needs_nothing() {
-        let below = samples::facts(Flavor::MySql, 3);
-        let above = samples::facts(Flavor::MySql, 1);
-        assert_eq!(step(&below, "", &above, &samples::member(Flavor::MySql, 1).target()), Move::There);
+impl Sequence for Listed {
+    fn next(&mut self, last: Ended, _: &Now<'_>) -> Result<Turn, String> {
+        let report = last?;
+        Ok(self.turns.next().unwrap_or(Turn::Done(report.note)))
     }
 }

@@ -28,3 +28,11 @@ pub fn start_would_lose(flavor: Flavor, facts: &ServerFacts, channel: &Channel) 
         && !channel.applier_running
         && !is_applied(facts, channel)
 }
+
+/// Why a server is not to be moved now: with its receiver stopped, too, it could be neither pointed nor started again.
+pub fn stop_would_strand(facts: &ServerFacts, channel: &Channel) -> Option<String> {
+    let (code, text) = channel.applier_error.as_ref().filter(|_| !channel.applier_running)?;
+    (facts.identity.flavor == Flavor::MariaDb && !is_applied(facts, channel)).then(|| {
+        format!("its applier is broken (error {code}, {text}), and MariaDB would delete what is not applied: mend that first")
+    })
+}

@@ -1,22 +1,26 @@
 //! Who replicates from whom, as it is wished: any set of edges becomes stages of jobs, or a refusal with its numbers.
 //!
-//! A server is moved once all that stand above it in the wished tree are in their places. So no state on the way has a ring, and
-//! each edge on the way is one of now or one of the end: those of the end are judged here ([`rules`]).
+//! No state on the way has a ring (`way`), and each edge on it is one of now or one of the end: those of the end are judged here
+//! ([`rules`]).
 
 pub mod acks;
 pub mod apart;
 pub mod ask;
 pub mod chores;
+mod errant;
 pub mod fleet;
 pub mod notes;
 pub mod pair;
+mod position;
 pub mod rescue;
 pub mod rules;
 #[cfg(test)]
 mod tests;
+mod way;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::way::Way;
 pub use self::{
     ask::Ask,
     chores::Want,
@@ -45,46 +49,35 @@ pub struct Plan {
 
 /// Plans a wish.
 pub fn plan(fleet: &Fleet<'_>, wish: &Edges) -> Result<Plan, Refusal> {
-    let mut moves = BTreeMap::new();
-    let mut wrong = Vec::new();
+    let way = Way::new(fleet, wish);
+    let (mut plan, mut wrong) = (Plan::default(), Vec::new());
     for (server, to) in wish {
         let (seat, source) = (fleet.seat(server)?, fleet.seat(to)?);
         if seat.source == Some(to) {
             continue;
         }
-        match rules::may_follow(fleet, seat, source) {
-            Ok(()) => drop(moves.insert(server, to)),
-            Err(why) => wrong.push(why),
-        }
-    }
-    let wished = |server: &ServerId| match moves.get(server) {
-        Some(to) => Some(*to),
-        None => fleet.source_of(server),
-    };
-    let mut plan = Plan::default();
-    for (server, to) in &moves {
-        let mut above = Vec::new();
-        let mut next = Some(*to);
-        while let Some(source) = next.filter(|source| source != server && above.len() < fleet.len()) {
-            above.push(source);
-            next = wished(source);
-        }
-        if next.is_some_and(|source| source != *server) {
-            // It stands below a ring: who stands in that says so.
+        if let Err(why) = rules::may_follow_on(&way, seat, source) {
+            wrong.push(why);
             continue;
         }
-        if next.is_some() {
-            let (server, to) = (fleet.name(server), fleet.name(to));
-            wrong.push(format!("{server} cannot replicate from {to}, which would replicate from {server}"));
+        let Some(stage) = way.stage_of(server) else {
+            // Who only stands below a ring leaves it to those in it to say so.
+            if way.above(server).any(|source| source == server) {
+                let (server, to) = (fleet.name(server), fleet.name(to));
+                wrong.push(format!(
+                    "{server} cannot replicate from {to}, which would replicate from {server}"
+                ));
+            }
             continue;
-        }
-        let stage = above.iter().filter(|source| moves.contains_key(**source)).count();
+        };
         if plan.stages.len() <= stage {
             plan.stages.resize(stage + 1, Vec::new());
         }
         plan.stages[stage].push(job(fleet, server, to)?);
-        plan.through.extend(above.into_iter().filter(|source| !moves.contains_key(*source)).cloned());
+        let needed = way.above(server).chain(position::guide(&way, seat, source));
+        plan.through.extend(needed.filter(|other| way.stage_of(other).is_none()).cloned());
     }
+    plan.through.extend(way.passed.iter().copied().filter(|other| way.stage_of(other).is_none()).cloned());
     if !wrong.is_empty() {
         return Err(Refusal::CannotFollow { each: wrong });
     }

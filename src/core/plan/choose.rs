@@ -5,6 +5,7 @@
 //! much is still to apply, and the address as the last tie-break. Every member gets a sentence that says why it was chosen or
 //! passed over.
 
+mod loss;
 mod reserve;
 #[cfg(test)]
 mod tests;
@@ -135,7 +136,7 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
         reserve::hold_back(state, recovery, &mut candidates, sets, &mut considered);
     }
     let held = union(cluster, recovery, sets);
-    check_semi_sync(cluster, recovery, sets, &held)?;
+    loss::check_semi_sync(cluster, recovery, sets, &held)?;
     let best = best(state, recovery, &mut candidates, &held, &mut considered)?;
     let known = known_transactions(&held, sets);
     let mut must_hold = best.in_hand.clone();
@@ -144,7 +145,8 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
         must_hold.merge(&known);
     }
     let lost = known.subtract(&must_hold).subtract(&best.held);
-    check_loss(state, recovery, &lost)?;
+    loss::check_loss(state, recovery, &lost)?;
+    loss::check_lag(state, recovery, best)?;
     let others: Vec<&Member> = cluster
         .members
         .values()
@@ -217,6 +219,9 @@ fn eligible<'a>(
         _ if planted(Mistake::ChangedServerPromoted) => {}
         MemberState::Changed { what } => {
             return Err(format!("its identity changed ({what}); confirm it first"));
+        }
+        MemberState::Quarantined { errant, why } if errant.is_empty() => {
+            return Err(format!("quarantined: {why}"));
         }
         MemberState::Quarantined { errant, .. } => return Err(format!("quarantined: holds {errant}")),
         MemberState::Replaced => return Err("a replaced primary that has not returned".into()),
@@ -373,57 +378,6 @@ fn known_transactions(held: &GtidSet, sets: &Sets) -> GtidSet {
     known
 }
 
-/// P6: a write was acknowledged by k ackers. If k or more of them were not reached, or may have lost what they held, or hold
-/// what is not counted, one may be on none that was. `held`: what counts.
-fn check_semi_sync(
-    cluster: &Cluster,
-    recovery: &Recovery,
-    sets: &Sets,
-    held: &GtidSet,
-) -> Result<(), Refusal> {
-    let Some((acks, ackers)) = &recovery.semi_sync else { return Ok(()) };
-    if recovery.kind == Kind::Switchover || recovery.waived.contains(&Waiver::Loss) {
-        return Ok(());
-    }
-    let doubt = |acker: &ServerId| {
-        let Some(facts) = sets.facts.get(acker) else { return Some("not reached".into()) };
-        marks::doubt(sets.marks.get(acker), facts, &passed_by(recovery, facts, sets))
-            .or_else(|| not_counted(cluster.members.get(acker)?, facts, held))
-    };
-    let doubts: Vec<String> = ackers
-        .iter()
-        .filter_map(|acker| Some(format!("{}: {}", address(cluster, acker), doubt(acker)?)))
-        .collect();
-    let accepted = usize::from(planted(Mistake::OneAckerTooFewRevoked));
-    match doubts.len() < *acks as usize + accepted {
-        true => Ok(()),
-        false => Err(Refusal::PossibleDataLoss {
-            why: format!(
-                "a commit waits for {acks} of {} ackers, and {} of them may lack what they acknowledged ({}): a write \
-                 acknowledged by those alone would be missing",
-                ackers.len(),
-                doubts.len(),
-                doubts.join("; ")
-            ),
-        }),
-    }
-}
-
-/// What an acker holds and nobody who counts does, where it does not count itself: another server answered at its address, and
-/// the record was not told yet that it stands there again.
-fn not_counted(acker: &Member, facts: &ServerFacts, held: &GtidSet) -> Option<String> {
-    let MemberState::Changed { .. } = acker.state else { return None };
-    let in_hand = facts.in_hand();
-    let received = in_hand.subtract(&in_hand.written_by(&facts.identity));
-    let alone = received.subtract(held);
-    (!alone.is_empty()).then(|| format!("it alone holds {alone}, and its identity changed; confirm it first"))
-}
-
-fn address(cluster: &Cluster, server: &ServerId) -> String {
-    let member = cluster.members.get(server);
-    member.map_or_else(|| server.to_string(), |member| member.address.to_string())
-}
-
 fn best<'a, 'b>(
     state: &State,
     recovery: &Recovery,
@@ -562,16 +516,6 @@ fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &Gtid
         return format!("its promotion rule is {}, the chosen one's {}", other.rule, chosen.rule);
     }
     "as good as the chosen one, which comes first by datacenter, lag or address".into()
-}
-
-fn check_loss(state: &State, recovery: &Recovery, lost: &GtidSet) -> Result<(), Refusal> {
-    let accepted = state.policy.allow_known_loss || recovery.waived.contains(&Waiver::Loss);
-    // A switchover loses nothing: the candidate waits for equality. Semi-sync: what was not received by the ackers was
-    // not acknowledged; it is recorded, not refused.
-    if lost.is_empty() || accepted || recovery.kind == Kind::Switchover || recovery.semi_sync.is_some() {
-        return Ok(());
-    }
-    Err(Refusal::PossibleDataLoss { why: format!("{lost} would be lost and policy forbids known loss") })
 }
 
 /// Who is re-pointed: direct replicas of the old primary, in service, whatever else they replicate; and the old primary itself,

@@ -57,8 +57,9 @@ pub fn compare(
     primary: &ServerFacts,
 ) -> Return {
     let mut errant = errant(returned, primary);
-    if order.cause == Cause::LeftBehind {
-        // A replica's own `FLUSH` or `ANALYZE`: it was re-pointed with them before, too.
+    if order.cause == Cause::LeftBehind && !returned.channels.is_empty() {
+        // A replica's own `FLUSH` or `ANALYZE`: it was re-pointed with them before, too. What the old primary of a switchover wrote since
+        // are clients' writes.
         errant = errant.subtract(&errant.written_by(&returned.identity));
     }
     let lost = returned.executed.lost_of_its_own(&returned.identity, &primary.executed);
@@ -137,6 +138,9 @@ fn known(order: &StandingOrder, left_behind: bool, returned: &ServerFacts) -> &'
         Cause::Writable => {
             return "written on it and not received: by clients that it let write beside the primary, or by a tool that runs \
                     FLUSH, ANALYZE or OPTIMIZE there";
+        }
+        Cause::LeftBehind if returned.channels.is_empty() => {
+            return "written on it after a switchover that it missed the end of";
         }
         Cause::LeftBehind => return "received from the old primary, and by nobody that was promoted",
     }

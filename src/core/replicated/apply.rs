@@ -9,6 +9,7 @@ mod operators;
 mod orders;
 mod publish;
 mod recoveries;
+mod sites;
 mod tags;
 mod undo;
 mod witness;
@@ -154,6 +155,7 @@ impl State {
             Change::RecordTold { sink, event, cluster, told } => {
                 self.record_told(context, sink, *event, cluster.as_ref(), told)
             }
+            Change::RecordSites { sites } => self.record_sites(context, sites),
             Change::Note { kind, cluster, server, text } => {
                 self.audit(context, *kind, cluster.as_ref(), server.clone(), None, text.clone());
                 Ok(Done::default())

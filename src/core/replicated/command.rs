@@ -3,7 +3,10 @@
 
 mod kinds;
 
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +31,7 @@ use crate::{
         policy::{Policy, PromotionRule},
         server::{ClusterId, Flavor, ServerId},
         sinks::EventId,
+        site::Site,
     },
 };
 
@@ -39,6 +43,9 @@ pub const OPERATIONS_LEVEL: u32 = 3;
 
 /// From this level on a server that is told to acknowledge is on record as an acker before it does, and pairs are made.
 pub const MENDING_LEVEL: u32 = 4;
+
+/// The feature level that brought [`Chore::RebuildWithout`] and [`Chore::RenewAccount`].
+const REBUILD_LEVEL: u32 = 6;
 
 /// One change, as proposed by a leader.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -130,11 +137,16 @@ pub struct StartOperation {
 }
 
 impl StartOperation {
-    /// Whether it makes or ends a pair.
-    fn pairs(&self) -> bool {
-        let pairs = |chore: &Chore| matches!(chore, Chore::Pair { .. } | Chore::Unpair { .. });
-        let jobs = self.stages.iter().flatten();
-        jobs.into_iter().any(|job| matches!(&job.deed, Deed::Tend { chore, .. } if pairs(chore)))
+    /// The feature level that brought the newest of its jobs.
+    fn level(&self) -> u32 {
+        let level = |job: &Job| match &job.deed {
+            Deed::Tend { chore: Chore::RebuildWithout { .. } | Chore::RenewAccount { .. }, .. } => {
+                REBUILD_LEVEL
+            }
+            Deed::Tend { chore: Chore::Pair { .. } | Chore::Unpair { .. }, .. } => MENDING_LEVEL,
+            _ => OPERATIONS_LEVEL,
+        };
+        self.stages.iter().flatten().map(level).max().unwrap_or(OPERATIONS_LEVEL)
     }
 }
 
@@ -441,6 +453,11 @@ pub enum Change {
         cluster: ClusterId,
         /// Who.
         server: ServerId,
+    },
+    /// What servers answer to policy `datacenter_query`.
+    RecordSites {
+        /// Of each whose answer is new.
+        sites: BTreeMap<ServerId, Site>,
     },
     /// Something worth keeping happened that changes nothing else.
     Note {

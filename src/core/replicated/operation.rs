@@ -192,6 +192,12 @@ impl Operation {
         self.stages.iter().flatten().map(|job| &job.server)
     }
 
+    /// The server whose set of GTIDs it makes anew.
+    pub fn rebuilds(&self) -> Option<&ServerId> {
+        let job = self.stages.first()?.first()?;
+        matches!(job.deed, Deed::Tend { chore: Chore::RebuildWithout { .. }, .. }).then_some(&job.server)
+    }
+
     /// Whether one of the two changes what the other changes or replicates through.
     pub fn collides(&self, other: &Self) -> Option<&ServerId> {
         let theirs: BTreeSet<&ServerId> = other.holds().chain(&other.through).collect();

@@ -112,12 +112,19 @@ impl State {
             let fit = patterns.filter(|(key, _)| is_like(&whole, key) || is_like(&address.host, key));
             fit.max_by_key(|(key, _)| key.len()).map(|(_, name)| name)
         };
-        all.get(&whole).or_else(|| all.get(&address.host)).or_else(patterns).cloned()
+        let said = || self.sites.get(&whole).map(|site| &site.datacenter);
+        all.get(&whole).or_else(|| all.get(&address.host)).or_else(patterns).or_else(said).cloned()
     }
 
-    /// Region of a datacenter by policy.
+    /// Region of a datacenter by policy, else as its servers say.
     pub fn region_of(&self, datacenter: &str) -> Option<&str> {
-        self.policy.regions.get(datacenter).map(String::as_str)
+        let said = || {
+            self.sites
+                .values()
+                .filter(|site| site.datacenter == datacenter)
+                .find_map(|site| site.region.as_ref())
+        };
+        self.policy.regions.get(datacenter).or_else(said).map(String::as_str)
     }
 
     /// Why no automatic recovery of this cluster may start now, as far as switches, downtime and maintenance go.

@@ -17,11 +17,12 @@ use crate::{
         policy::{Policy, PromotionRule},
         server::{ClusterId, ServerId},
         sinks::EventId,
+        site::Site,
     },
 };
 
 /// Commands this build understands.
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = 6;
 
 /// Where every group begins, whatever build its nodes run: the same log must make the same state on all of them.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
@@ -37,6 +38,9 @@ pub const TAGS_LEVEL: u32 = 5;
 
 /// From this level on recoveries can be observed only.
 pub const OBSERVE_LEVEL: u32 = 5;
+
+/// From this level on servers can be asked where they stand.
+pub const SITES_LEVEL: u32 = 6;
 
 /// Names with their values; many have none.
 pub type Tags = BTreeMap<String, String>;
@@ -127,6 +131,9 @@ pub struct State {
     /// Failures that were only observed, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub observations: BTreeMap<u64, Observation>,
+    /// Where servers said that they stand, by `HOST:PORT`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sites: BTreeMap<String, Site>,
 }
 
 impl Default for State {
@@ -156,6 +163,7 @@ impl Default for State {
             tags: BTreeMap::new(),
             cluster_tags: BTreeMap::new(),
             observations: BTreeMap::new(),
+            sites: BTreeMap::new(),
         }
     }
 }

@@ -52,13 +52,13 @@ impl Known {
     }
 
     /// Judges who answers, of a member that is bound to `bound`.
-    pub fn judge(&self, bound: &Identity, seen: &ServerFacts) -> Answerer {
+    pub fn who_answers(&self, bound: &Identity, seen: &ServerFacts) -> Answerer {
         let held = |claim: &Claim| self.claims.iter().any(|known| known.is(claim));
         let same_process =
             self.started_at_s.zip(seen.started_at_s).is_some_and(|(one, other)| is_same_start(one, other));
         // Whoever drops the marks does not make another server of a running one.
         let lost = !self.claims.is_empty() && !same_process;
-        match judge(bound, seen, held, lost) {
+        match who_answers(bound, seen, held, lost) {
             Answerer::Another if self.claims.is_empty() && self.wrote_it(bound, seen) => Answerer::Moved,
             answerer => answerer,
         }
@@ -77,10 +77,15 @@ impl Known {
 
 /// The same for somebody who has not seen the member before: by the mark of its cluster alone.
 pub fn of_cluster(cluster: &ClusterId, bound: &Identity, seen: &ServerFacts) -> Answerer {
-    judge(bound, seen, |claim| claim.cluster == *cluster, false)
+    who_answers(bound, seen, |claim| claim.cluster == *cluster, false)
 }
 
-fn judge(bound: &Identity, seen: &ServerFacts, is_own: impl Fn(&Claim) -> bool, marked: bool) -> Answerer {
+fn who_answers(
+    bound: &Identity,
+    seen: &ServerFacts,
+    is_own: impl Fn(&Claim) -> bool,
+    marked: bool,
+) -> Answerer {
     let said = &seen.identity;
     if bound.flavor != Flavor::MariaDb || !bound.is_alike(said) {
         return if bound.matches(said) { Answerer::Itself } else { Answerer::Another };
@@ -131,11 +136,15 @@ mod tests {
             (None, &[], Answerer::Another),
         ] {
             let seen = server(uid, 500, marks);
-            assert_eq!(known.judge(&bound, &seen), expected, "{uid:?} {marks:?}");
+            assert_eq!(known.who_answers(&bound, &seen), expected, "{uid:?} {marks:?}");
         }
         let mut other = server(Some("a"), 500, &["c-1"]);
         other.identity.server_id = 9;
-        assert_eq!(known.judge(&bound, &other), Answerer::Another, "a clone of it has another server_id");
+        assert_eq!(
+            known.who_answers(&bound, &other),
+            Answerer::Another,
+            "a clone of it has another server_id"
+        );
     }
 
     /// A cluster that was adopted a moment ago, or in whose schema Quorate may not write, has no mark.
@@ -148,7 +157,7 @@ mod tests {
         let member = with("a", "0-1-4711,0-2-40");
         let mut known = Known::default();
         known.learn(&member);
-        let answers = |seen: ServerFacts| known.judge(&member.identity, &seen);
+        let answers = |seen: ServerFacts| known.who_answers(&member.identity, &seen);
         assert_eq!(answers(with("b", "0-1-4711,0-2-40")), Answerer::Moved);
         assert_eq!(
             answers(with("b", "0-1-5000,0-2-40")),
@@ -164,7 +173,7 @@ mod tests {
         // A replica has written nothing of its own: a copy of it holds as much.
         let mut replica = Known::default();
         replica.learn(&with("a", "0-2-40"));
-        assert_eq!(replica.judge(&member.identity, &with("b", "0-2-40")), Answerer::Another);
+        assert_eq!(replica.who_answers(&member.identity, &with("b", "0-2-40")), Answerer::Another);
     }
 
     #[test]
@@ -172,7 +181,7 @@ mod tests {
         let member = server(Some("a"), 10, &["c-1"]);
         let mut known = Known::default();
         known.learn(&member);
-        assert_eq!(known.judge(&member.identity, &server(Some("a"), 11, &[])), Answerer::Itself);
+        assert_eq!(known.who_answers(&member.identity, &server(Some("a"), 11, &[])), Answerer::Itself);
     }
 
     #[test]

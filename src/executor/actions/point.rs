@@ -142,6 +142,36 @@ pub(super) async fn point_at(
     Ok(done(wait_connected(run, name, facts, &mut given).await?))
 }
 
+/// Gives a channel the account of this node's file. Threads that stand stay so.
+pub(super) async fn renew_account(
+    run: &mut Run<'_>,
+    name: &str,
+    options: &SourceOptions,
+) -> Result<StepEnd, StepEnd> {
+    let (profile, words) = (run.profile()?, run.words()?);
+    let facts = sessions::alone(run).await?;
+    let Some(before) = channel(&facts, name).cloned() else {
+        return Err(run.refuse("there is no such channel"));
+    };
+    let mut given = Given::choose(run.options.clone(), run.target(), options, Some(&before)).await;
+    if !given.renew().await {
+        return Err(run.refuse(format!("{} does not let the account of this node's file in", options.source)));
+    }
+    if !before.applier_running && !is_applied(&facts, &before) {
+        return Err(run.refuse("its applier stands before relay log, which the change would delete"));
+    }
+    settle_relay_log(run, &words, name, facts).await?;
+    // MariaDB changes only what stands still.
+    let thread = if run.flavor() == Flavor::MySql { "IO_THREAD" } else { "" };
+    // A receiver that gave up on the old account is wanted to run.
+    let receives = before.receiver != Receiver::Stopped || before.receiver_error.is_some();
+    let mut statements = vec![words.verb("STOP", thread, name), given.correct(&profile, name)];
+    statements.extend(before.applier_running.then(|| words.verb("START", "SQL_THREAD", name)));
+    statements.extend(receives.then(|| words.verb("START", "IO_THREAD", name)));
+    let facts = run.change_all(&statements).await?;
+    Ok(done(if receives { wait_connected(run, name, facts, &mut given).await? } else { facts }))
+}
+
 /// Whether nothing needs doing. A running receiver proves that the credentials fit.
 fn is_pointed(
     facts: &ServerFacts,

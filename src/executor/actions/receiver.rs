@@ -68,7 +68,7 @@ impl Run<'_> {
 
 /// The channel of that name.
 pub(super) fn channel<'a>(facts: &'a ServerFacts, name: &str) -> Option<&'a Channel> {
-    facts.channels.iter().find(|channel| channel.name.eq_ignore_ascii_case(name))
+    facts.channel(name)
 }
 
 /// Whether the server says that the channel is not there.

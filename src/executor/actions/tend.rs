@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    apply, fence, place, point,
+    apply, coordinates, fence, place, point, rebuild,
     receiver::{self, channel},
     semi_sync, sessions, skip,
 };
@@ -49,9 +49,18 @@ pub(super) async fn tend(run: &mut Run<'_>, chore: &Chore) -> Result<StepEnd, St
         Chore::Pair { channel, options } => point::pair(run, channel, options).await,
         Chore::Mark { name } => place::mark(run, name).await,
         Chore::FindPlace { behind } => place::find(run, behind.as_ref()).await,
+        Chore::Stand { channel } => coordinates::stand(run, channel).await,
+        Chore::GoOn { channel, until: (file, position) } => {
+            coordinates::go_on(run, channel, (file, *position)).await
+        }
         Chore::PointAt { channel, options, file, position } => {
             point::point_at(run, channel, options, (file, *position)).await
         }
+        Chore::RebuildWithout { channel, set } => {
+            rebuild::without(run, channel, set).await?;
+            start(run, channel).await
+        }
+        Chore::RenewAccount { channel, options } => point::renew_account(run, channel, options).await,
         Chore::Unpair { channel } => unpair(run, channel).await,
         Chore::CommitEmpty { set } => skip::commit_empty(run, set).await,
     }

@@ -12,11 +12,12 @@ use futures::future::join_all;
 use super::upkeep::Pass;
 use crate::{
     core::{
+        operation::warrant::Warrant,
         step::{Action, Step},
         structure::{Cluster, Target},
     },
-    executor::Permit,
     model::server::{ClusterId, ServerId},
+    server::driver::Driver,
 };
 
 /// Bound of one server, its session included. Who does not answer now is seen to when a recovery needs it.
@@ -45,18 +46,10 @@ impl Pass {
     }
 
     async fn be_alone_on(&self, cluster: &ClusterId, target: Target) {
-        let Ok(confirmed) = self.tools.barrier_over_session(&target, WITHIN).await else { return };
-        let at_rest = self.tools.read(|state| {
-            let free = state.clusters.get(cluster).is_some_and(|cluster| cluster.slot.is_none());
-            free && state.order_of(&target.server).is_none()
-        });
-        if !at_rest {
-            return;
-        }
-        let index = self.tools.ports.log.applied_now();
-        let permit = Permit::new(format!("care of {cluster}"), index, self.term, confirmed, WITHIN);
+        let driver =
+            Driver::new(&self.tools, self.term, Warrant::Member(cluster.clone(), target.server.clone()));
         let step = Step { target, action: Action::KillPredecessors };
-        let end = self.tools.ports.servers.run(permit, step.clone(), WITHIN).await;
-        tracing::debug!(step = %step, end = %end, "ahead of need");
+        let Ok(end) = driver.step(step.clone(), WITHIN).await else { return };
+        tracing::debug!(%step, %end, "ahead of need");
     }
 }

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 use super::upkeep::Pass;
 use crate::{
     core::{
+        operation::warrant::Warrant,
         replicated::{Change, State},
         step::{Action, Step},
         structure::{
@@ -14,9 +15,8 @@ use crate::{
             care::{self, Care},
         },
     },
-    executor::Permit,
     model::{claim::Claim, facts::ServerFacts, server::ClusterId},
-    server::tools::Tools,
+    server::{driver::Driver, tools::Tools},
 };
 
 /// Bound of making a mark; a commit may have to wait for its acknowledgement.
@@ -46,20 +46,11 @@ pub async fn mark(
     claim: Option<Claim>,
     instead_of: Vec<Claim>,
 ) -> Result<(), String> {
-    let target = primary.target();
-    let confirmed = tools.barrier_over_session(&target, MARK).await?;
-    let cluster = tools.read(|state| {
-        let cluster = state.cluster_of(&primary.server)?;
-        (cluster.slot.is_none() && cluster.primary.as_ref() == Some(&primary.server))
-            .then(|| cluster.id.clone())
-    });
-    let Some(cluster) = cluster else {
-        return Err(format!("{} is not the primary any more, or is being replaced", primary.address));
-    };
-    let (index, term) = (tools.ports.log.applied_now(), tools.leads().term);
-    let permit = Permit::new(format!("care of {cluster}"), index, term, confirmed, MARK);
-    let step = Step { target, action: Action::Mark { claim, instead_of } };
-    let end = tools.ports.servers.run(permit, step.clone(), MARK).await;
+    let cluster = tools.read(|state| state.cluster_of(&primary.server).map(|cluster| cluster.id.clone()));
+    let cluster = cluster.ok_or_else(|| format!("{} is no member any more", primary.address))?;
+    let driver = Driver::new(tools, tools.leads().term, Warrant::Primary(cluster, primary.server.clone()));
+    let step = Step { target: primary.target(), action: Action::Mark { claim, instead_of } };
+    let end = driver.step(step.clone(), MARK).await.map_err(|why| why.to_string())?;
     tracing::info!(step = %step, end = %end, "a mark of whose this data is");
     match end.is_done() {
         true => Ok(()),

@@ -5,14 +5,14 @@ use std::time::Duration;
 use super::upkeep::Pass;
 use crate::{
     core::{
+        operation::warrant::Warrant,
         plan::events::{self, Move},
         replicated::{Change, StepRecord},
         step::{Action, Step},
         structure::Cluster,
     },
-    executor::Permit,
     model::server::ServerId,
-    server::{group::SELF, observer::Seen},
+    server::{driver::Driver, observer::Seen},
 };
 
 /// Bound of enabling them all.
@@ -28,21 +28,12 @@ impl Pass {
             return;
         };
         let (tools, primary) = (&self.tools, primary.target());
-        let confirmed = match tools.barrier_over_session(&primary, ENABLE).await {
-            Ok(confirmed) => confirmed,
-            Err(why) => return tracing::info!(recovery, why, "scheduled events are not enabled yet"),
-        };
-        let stands = tools.read(|state| {
-            let cluster = state.clusters.get(&cluster.id).filter(|cluster| cluster.slot.is_none());
-            cluster.is_some_and(|cluster| cluster.primary.as_ref() == Some(&primary.server))
-        });
-        if !stands {
-            return;
-        }
-        let began_ms = tools.now_ms();
-        let permit = Permit::new(recovery.to_string(), recovery, self.term, confirmed, ENABLE);
+        let (driver, began_ms) = (Driver::new(tools, self.term, Warrant::Promoted(recovery)), tools.now_ms());
         let step = Step { target: primary.clone(), action: Action::EnableEvents { events } };
-        let end = tools.ports.servers.run(permit, step, ENABLE).await;
+        let end = match driver.step(step, ENABLE).await {
+            Ok(end) => end,
+            Err(why) => return tracing::info!(recovery, %why, "scheduled events are not enabled yet"),
+        };
         tracing::info!(recovery, server = %primary.address, %end, "scheduled events");
         let record = StepRecord {
             step: events::STEP.to_owned(),
@@ -56,7 +47,7 @@ impl Pass {
             took_ms: tools.now_ms().saturating_sub(began_ms),
         };
         let change = Change::RecordSteps { recovery, steps: vec![record] };
-        if let Err(error) = tools.group.propose(self.term, change, SELF, None).await {
+        if let Err(error) = driver.commit(change).await {
             tracing::info!(recovery, %error, "which scheduled events run on the new primary is not recorded yet");
         }
     }

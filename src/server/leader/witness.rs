@@ -9,21 +9,16 @@ use super::{Leader, Message, Proposed, start};
 use crate::{
     core::{
         agreement::{self, DatedVerdict},
+        operation::{sequence, warrant::Warrant},
         plan::{choose::Sets, preview::Previewed, witness},
         refusal::Refusal,
         replicated::{Change, Kind, Outcome, State, command::CallWitness},
-        step::{Action, Step, StepEnd},
         structure::{Cluster, Witness},
     },
-    executor::Permit,
     model::server::ClusterId,
-    server::{group::SELF, marks, observer::ObserverHandle, tools::Tools},
+    server::{driver::Driver, group::SELF, marks, observer::ObserverHandle, tools::Tools},
 };
 
-/// A stop may be slow (2.0 s on MySQL while it connects to a silent host): nobody waits for it but this step.
-const RESTART: Duration = Duration::from_secs(10);
-/// Bound of one step that sees to it that the receiver runs.
-const STEP: Duration = Duration::from_secs(5);
 /// Pause before a cluster's witness is looked after again, or a refused call is made again.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How old facts may be on which a witness is chosen, milliseconds.
@@ -71,11 +66,13 @@ impl Leader {
             free.filter_map(|c| Some((c.id.clone(), c.witness.clone().filter(|w| !w.settled)?))).collect()
         });
         for (cluster, witness) in open {
-            let worker = Settle { tools: self.tools.clone(), term: self.leadership.term, cluster, witness };
-            self.attend(worker.cluster.clone(), async move {
-                if let Err(why) = worker.start().await {
-                    tracing::warn!(cluster = %worker.cluster, why, "a witness is not seen started again yet");
-                    worker.tools.sleep(PAUSE).await;
+            let tools = self.tools.clone();
+            let driver =
+                Driver::new(&tools, self.leadership.term, Warrant::Witness(cluster.clone(), witness.id));
+            self.attend(cluster.clone(), async move {
+                if let Err(why) = driver.run(&mut sequence::witness::settle(cluster.clone(), witness)).await {
+                    tracing::warn!(%cluster, %why, "a witness is not seen started again yet");
+                    tools.sleep(PAUSE).await;
                 }
             });
         }
@@ -167,72 +164,13 @@ impl Call {
             (witness, state.policy.start_within_ms)
         });
         let Some(witness) = witness.filter(|w| w.owner == (self.tools.node_id(), self.term)) else { return };
-        let settle = Settle {
-            tools: self.tools.clone(),
-            term: self.term,
-            cluster: self.cluster.id.clone(),
-            witness: witness.clone(),
-        };
-        let end = match self.proposed.elapsed_ms(&self.tools) <= within_ms {
-            true => settle.step(Action::RestartReceiver { channel: witness.channel.clone() }, RESTART).await,
-            false => Err("the call was committed too late".into()),
-        };
-        match end {
-            Ok(StepEnd::Done(_)) => settle.settled("its receiver was restarted".into()).await,
-            // Nothing was changed by it.
-            Ok(StepEnd::Refused { why }) => settle.settled(format!("it was not restarted: {why}")).await,
-            Ok(unknown) => tracing::warn!(cluster = %self.cluster.id, end = %unknown, "a witness"),
-            Err(why) => tracing::warn!(cluster = %self.cluster.id, why, "a witness"),
+        let cluster = &self.cluster.id;
+        if self.proposed.elapsed_ms(&self.tools) > within_ms {
+            return tracing::warn!(%cluster, "the call of a witness was committed too late");
         }
-    }
-}
-
-/// Sees to it that a witness's receiver runs again.
-struct Settle {
-    tools: Tools,
-    term: u64,
-    cluster: ClusterId,
-    witness: Witness,
-}
-
-impl Settle {
-    /// A session that a predecessor left may still send something: gone first.
-    async fn start(&self) -> Result<(), String> {
-        let starts =
-            [Action::KillPredecessors, Action::StartReceiver { channel: self.witness.channel.clone() }];
-        for action in starts {
-            let end = self.step(action, STEP).await?;
-            if !end.is_done() {
-                return Err(end.to_string());
-            }
-        }
-        self.settled("its receiver was seen started".into()).await;
-        Ok(())
-    }
-
-    /// Each step after a read barrier of this term, while the call stands and no recovery deals with the receivers.
-    async fn step(&self, action: Action, deadline: Duration) -> Result<StepEnd, String> {
-        let confirmed = self.tools.barrier_over_session(&self.witness.target, deadline).await?;
-        let leadership = self.tools.leads();
-        let stands = self.tools.read(|state| {
-            let cluster = state.clusters.get(&self.cluster).filter(|c| c.slot.is_none());
-            cluster.and_then(|c| c.witness.as_ref()).is_some_and(|w| w.id == self.witness.id)
-        });
-        if !stands || !leadership.is_leader || leadership.term != self.term {
-            return Err("the call does not stand any more".into());
-        }
-        let call = self.witness.id;
-        let permit = Permit::new(format!("witness {call}"), call, self.term, confirmed, deadline);
-        let step = Step { target: self.witness.target.clone(), action };
-        let end = self.tools.ports.servers.run(permit, step.clone(), deadline).await;
-        tracing::info!(witness = self.witness.id, step = %step, end = %end, "step");
-        Ok(end)
-    }
-
-    async fn settled(&self, said: String) {
-        let change = Change::SettleWitness { cluster: self.cluster.clone(), witness: self.witness.id, said };
-        if let Err(error) = self.tools.group.propose(self.term, change, SELF, None).await {
-            tracing::info!(cluster = %self.cluster, %error, "the end of a witness was not committed");
+        let driver = Driver::new(&self.tools, self.term, Warrant::Witness(cluster.clone(), witness.id));
+        if let Err(why) = driver.run(&mut sequence::witness::restart(cluster.clone(), witness)).await {
+            tracing::warn!(%cluster, %why, "a witness is not seen restarted");
         }
     }
 }

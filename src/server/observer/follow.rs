@@ -57,12 +57,14 @@ impl Observer {
             news.policy = Some(state.policy.clone());
         }
         let open: Vec<&Operation> = state.operations.values().filter(|o| !o.course.ended()).collect();
+        let rebuilds: Vec<&Operation> =
+            state.operations.values().filter(|o| o.course.ended() && o.rebuilds().is_some()).collect();
         for (id, cluster) in &state.clusters {
             let scene = self.scenes.get(id);
             let suits = |member| scene.is_some_and(|scene| scene.suits(cluster, member, state));
             let unlike = cluster.members.values().filter(|member| !suits(member));
             news.wishes.extend(unlike.map(|member| Assignment::of(cluster, member, state)));
-            let shape = Shape::of(cluster, &open);
+            let shape = Shape::of(cluster, &open, &rebuilds);
             if scene.and_then(|scene| scene.shape.as_ref()) != Some(&shape) {
                 news.shapes.push((id.clone(), shape));
             }
@@ -108,6 +110,13 @@ impl Observer {
     /// longer true. Everyone is asked again at once.
     fn reshape(&mut self, cluster: ClusterId, shape: Shape) {
         let scene = self.scenes.entry(cluster).or_default();
+        if scene.shape.as_ref().is_some_and(|before| shape.only_begins(before)) {
+            return scene.shape = Some(shape);
+        }
+        // As after a start: what it holds no more counts against it until it was seen to hold all that the primary has (P6).
+        for (_, server) in scene.shape.iter().flat_map(|before| shape.rebuilt.difference(&before.rebuilt)) {
+            scene.servers.get_mut(server).into_iter().for_each(|watched| watched.watch.life = None);
+        }
         scene.reprobe();
         (scene.shape, scene.shape_since_ms) = (Some(shape), self.tools.now_ms());
     }

@@ -6,6 +6,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use tokio::sync::{mpsc, oneshot};
@@ -19,6 +20,7 @@ use crate::{
         facts::ServerFacts,
         server::{ClusterId, ServerId},
     },
+    server::tools::Tools,
 };
 
 /// What is asked of the observer.
@@ -46,6 +48,17 @@ pub enum Input {
         /// The answer.
         reply: oneshot::Sender<Option<Ailing>>,
     },
+    /// Probe all servers of this cluster now.
+    Reprobe(ClusterId),
+    /// What servers answered that were asked since then.
+    Answers {
+        /// Of which cluster.
+        cluster: ClusterId,
+        /// This node's milliseconds.
+        since_ms: u64,
+        /// The answer.
+        reply: oneshot::Sender<Answers>,
+    },
     /// Read a full inventory of these servers now.
     Inventory(Vec<ServerId>),
     /// An urgent attempt of ours ended.
@@ -60,6 +73,18 @@ pub enum Input {
         silent: bool,
     },
 }
+
+/// What servers have said since some moment.
+#[derive(Default)]
+pub struct Answers {
+    /// Of those that answered.
+    pub facts: BTreeMap<ServerId, Arc<ServerFacts>>,
+    /// Each has answered, or failed to.
+    pub is_whole: bool,
+}
+
+/// First pause between two looks at them, milliseconds; it grows by as much each time.
+const ANSWERS_AFTER_MS: u64 = 1;
 
 /// For so long after a change of roles a server may be shown as it stood before, milliseconds: one that answers says otherwise by
 /// then.
@@ -178,6 +203,33 @@ impl ObserverHandle {
     pub fn views(&self) -> Views {
         self.views.0.wanted.store(true, Ordering::Relaxed);
         self.views.clone()
+    }
+
+    /// What the servers of a cluster say now, those that do so `within`. Over the probes' connections: a login on each would take longer
+    /// than most operations.
+    pub async fn ask_all(
+        &self,
+        tools: &Tools,
+        cluster: &ClusterId,
+        within: Duration,
+    ) -> BTreeMap<ServerId, Arc<ServerFacts>> {
+        let (since_ms, mut pause_ms) = (tools.now_ms(), 0);
+        self.reprobe(cluster.clone()).await;
+        loop {
+            pause_ms += ANSWERS_AFTER_MS;
+            tools.sleep(Duration::from_millis(pause_ms)).await;
+            let (reply, answer) = oneshot::channel();
+            let _ = self.inputs.send(Input::Answers { cluster: cluster.clone(), since_ms, reply }).await;
+            let said = answer.await.unwrap_or_default();
+            if said.is_whole || Duration::from_millis(tools.now_ms() - since_ms) >= within {
+                return said.facts;
+            }
+        }
+    }
+
+    /// Probes all servers of a cluster now.
+    pub async fn reprobe(&self, cluster: ClusterId) {
+        let _ = self.inputs.send(Input::Reprobe(cluster)).await;
     }
 
     /// Asks for a full inventory soon.

@@ -8,6 +8,7 @@ use std::{
 use tokio::sync::oneshot;
 
 use super::{
+    handle::Answers,
     handle::{SETTLED_MS, Seen},
     life::{Life, Part},
     watch::Watch,
@@ -86,14 +87,25 @@ pub(super) struct Shape {
     busy: bool,
     /// Members that an operation changes.
     moving: BTreeSet<ServerId>,
+    /// Members whose sets were made anew, each with the operation that did it.
+    pub rebuilt: BTreeSet<(u64, ServerId)>,
 }
 
 impl Shape {
-    /// `open`: the operations that have not ended, of all clusters.
-    pub fn of(cluster: &Cluster, open: &[&Operation]) -> Self {
+    /// Whether all that happened since `before` is that operations began: what was read holds until they end.
+    pub fn only_begins(&self, before: &Self) -> bool {
+        (self.epoch, self.busy, &self.rebuilt) == (before.epoch, before.busy, &before.rebuilt)
+            && self.moving.is_superset(&before.moving)
+    }
+
+    /// `open`: the operations that have not ended, of all clusters; `rebuilds`: those that made a set anew.
+    pub fn of(cluster: &Cluster, open: &[&Operation], rebuilds: &[&Operation]) -> Self {
         let its = open.iter().filter(|operation| operation.cluster == cluster.id);
         let moving = its.flat_map(|operation| operation.holds()).cloned().collect();
-        Self { epoch: cluster.epoch, busy: cluster.slot.is_some(), moving }
+        let its = rebuilds.iter().filter(|operation| operation.cluster == cluster.id);
+        let rebuilt =
+            its.filter_map(|operation| Some((operation.id, operation.rebuilds()?.clone()))).collect();
+        Self { epoch: cluster.epoch, busy: cluster.slot.is_some(), moving, rebuilt }
     }
 }
 
@@ -306,6 +318,32 @@ impl Scene {
             recoveries_running: cluster.slot.is_some() || self.settles(now_ms),
             moving: self.shape.as_ref().map_or(&NOBODY, |shape| &shape.moving),
         }
+    }
+
+    /// Those but the primary that answered a moment ago, and did not the last time.
+    pub fn just_gone(&self, now_ms: u64) -> impl Iterator<Item = (&ServerId, &Watched)> {
+        let gone = self.observations.iter().filter(move |(server, seen)| {
+            !matches!(seen.last_attempt, Some((_, AttemptEnd::Answered)))
+                && seen.answered_ms.is_some_and(|at| now_ms.saturating_sub(at) < SETTLED_MS)
+                && self.primary.as_ref() != Some(*server)
+        });
+        gone.filter_map(|(server, _)| Some((server, self.servers.get(server)?)))
+    }
+
+    /// What was said to probes that began at `since_ms` or later.
+    pub fn answers(&self, since_ms: u64) -> Answers {
+        let mut answers = Answers { is_whole: true, ..Answers::default() };
+        for (server, seen) in &self.observations {
+            let asked_ms = self.servers.get(server).and_then(|watched| watched.watch.asked_ms);
+            match (&seen.last_attempt, &seen.facts) {
+                (Some((_, AttemptEnd::Answered)), Some(facts)) if asked_ms >= Some(since_ms) => {
+                    answers.facts.insert(server.clone(), facts.clone());
+                }
+                (Some((ended_ms, end)), _) if *end != AttemptEnd::Answered && *ended_ms >= since_ms => {}
+                _ => answers.is_whole = false,
+            }
+        }
+        answers
     }
 
     /// A copy of all that is seen, at `now_ms`.

@@ -110,7 +110,7 @@ impl Watch {
             *self = Self { bound: Some(expected.clone()), rhythm_since_ms, ..Self::default() };
         }
         let end = match (&facts, expected) {
-            (Some(facts), Some(expected)) if self.known.judge(expected, facts) == Answerer::Another => {
+            (Some(facts), Some(expected)) if self.known.who_answers(expected, facts) == Answerer::Another => {
                 AttemptEnd::WrongIdentity { seen: facts.identity.to_string() }
             }
             _ => end,
@@ -243,10 +243,13 @@ impl Watch {
 /// What only an inventory reads stays until the next one: it is taken over from the facts seen before.
 pub fn complete(seen: &Observation, mut facts: ServerFacts) -> ServerFacts {
     if let Some(before) = &seen.facts {
+        // An inventory without one says that it has left its group.
+        if facts.durability.is_none() {
+            facts.alliance = facts.alliance.or_else(|| before.alliance.clone());
+        }
         facts.replicas = facts.replicas.or_else(|| before.replicas.clone());
         facts.dump_clients = facts.dump_clients.or_else(|| before.dump_clients.clone());
         facts.durability = facts.durability.or(before.durability);
-        facts.alliance = facts.alliance.or_else(|| before.alliance.clone());
         let told = before.claims.as_deref().unwrap_or_default();
         match &mut facts.claims {
             None => facts.claims.clone_from(&before.claims),

@@ -99,6 +99,23 @@ impl Servers for SqlServers {
         .boxed()
     }
 
+    fn query<'a>(
+        &'a self,
+        address: &'a Address,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+        async move {
+            let options = SessionOptions::new(Purpose::Probe, self.node);
+            let session = Session::open(address, &self.account, &options).await;
+            let mut session = session.map_err(|error| error.to_string())?;
+            let sets = session.run(sql, READ).await;
+            session.close().await;
+            let sets = sets.map_err(|error| error.to_string())?;
+            Ok(sets.last().and_then(|set| set.first()).map_or_else(Vec::new, |row| row.values().to_vec()))
+        }
+        .boxed()
+    }
+
     fn prepare(&self, target: &Target) {
         self.executor.prepare(target);
     }

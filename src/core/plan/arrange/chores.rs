@@ -1,22 +1,17 @@
 //! What a server is told to do where it stands, as jobs, or why not.
 
 use super::{
-    Plan, enough_ackers,
+    Plan, enough_ackers, errant,
     fleet::{Fleet, Seat},
     pair,
-    rules::errant,
 };
 use crate::{
     core::{
         refusal::Refusal,
         replicated::{Deed, Job, State},
-        step::Chore,
+        step::{Chore, SourceOptions},
     },
-    model::{
-        gtid::GtidSet,
-        policy::OnWritableReplica,
-        server::{Flavor, ServerId},
-    },
+    model::{policy::OnWritableReplica, server::ServerId},
 };
 
 /// What a person asks of one server.
@@ -44,10 +39,13 @@ pub enum Want {
     Pair(bool),
     /// What it alone holds becomes known to the cluster, as empty transactions.
     AdoptErrant,
+    /// It forgets the names of what it alone holds.
+    RebuildErrant,
+    /// It replicates with the account of the nodes' files.
+    RenewAccount,
+    /// It acknowledges what it receives, or not.
+    Acknowledge(bool),
 }
-
-/// Most transactions that are made known at once.
-const ADOPTED_MAX: u64 = 1_000;
 
 /// The plan, and the wish in words.
 pub fn plan(
@@ -103,10 +101,29 @@ pub fn plan(
             (vec![job(Chore::ReceiveAnew { channel }, None)], format!("let {name} receive anew"))
         }
         Want::Pair(_) => unreachable!("planned above"),
-        Want::AdoptErrant => (adopted(fleet, seat)?, format!("make known what {name} alone holds")),
+        Want::RebuildErrant => (
+            errant::rebuilt(fleet, seat, its_channel(seat)?)?,
+            format!("let {name} forget what it alone holds"),
+        ),
+        Want::RenewAccount => {
+            let source = seat.source.ok_or_else(|| {
+                Refusal::Invalid(format!("{name} replicates from no member of this cluster"))
+            })?;
+            let options = SourceOptions::of(&fleet.seat(source)?.member.address, &state.policy);
+            let chore = Chore::RenewAccount { channel: its_channel(seat)?, options };
+            (vec![job(chore, None)], format!("give {name} the replication account anew"))
+        }
+        Want::Acknowledge(on) => {
+            let jobs = match seat.facts.is_some() && fleet.acknowledges(server) == *on {
+                true => Vec::new(),
+                false => vec![job(Chore::Acknowledge { channel: its_channel(seat)?, on: *on }, None)],
+            };
+            (jobs, format!("let {name} acknowledge {}", if *on { "what it receives" } else { "nothing" }))
+        }
+        Want::AdoptErrant => (errant::adopted(fleet, seat)?, format!("make known what {name} alone holds")),
     };
     let plan = Plan { stages: jobs.into_iter().map(|job| vec![job]).collect(), ..Plan::default() };
-    if *want == Want::Stop {
+    if matches!(want, Want::Stop | Want::RebuildErrant | Want::Acknowledge(false)) {
         enough_ackers(fleet, &plan)?;
     }
     Ok((plan, words))
@@ -172,32 +189,6 @@ fn source_has_all(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<(), Refusal> {
                 source.member.address
             );
             Err(Refusal::Invalid(why))
-        }
-    }
-}
-
-/// Under the same names the primary commits empty transactions: no server asks for them any more. What they wrote stays where it is.
-fn adopted(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<Vec<Job>, Refusal> {
-    let invalid = |why: String| Err(Refusal::Invalid(why));
-    let address = &seat.member.address;
-    let primary = fleet.cluster.primary_member().zip(fleet.primary());
-    let (Some((member, primary)), Some(facts)) = (primary, seat.facts) else {
-        return invalid(format!("{address} or the primary does not answer"));
-    };
-    if fleet.cluster.flavor == Flavor::MariaDb {
-        return invalid(format!(
-            "MariaDB has no empty transactions: build {address} anew from a backup of the primary"
-        ));
-    }
-    let set = errant(facts, primary);
-    match GtidSet::empty(Flavor::MySql).lacks(&set) {
-        0 => Ok(Vec::new()),
-        number if number > ADOPTED_MAX => invalid(format!(
-            "{address} holds {number} transactions that the primary lacks ({ADOPTED_MAX} are made known at most): build it anew"
-        )),
-        _ => {
-            let deed = Deed::Tend { chore: Chore::CommitEmpty { set }, back: None };
-            Ok(vec![Job { server: member.server.clone(), deed }])
         }
     }
 }

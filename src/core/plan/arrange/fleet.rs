@@ -53,6 +53,15 @@ impl<'a> Fleet<'a> {
         Self { cluster, seats: cluster.members.values().map(seat).collect(), marked: false }
     }
 
+    /// The same, where the facts were read for this very wish: the record learns a second later of a move by hand.
+    pub fn as_they_say(mut self) -> Self {
+        for seat in self.seats.values_mut().filter(|seat| seat.source.is_some()) {
+            let source = seat.receives().and_then(|channel| self.cluster.source_of(channel));
+            seat.source = source.map(|member| &member.server).or(seat.source);
+        }
+        self
+    }
+
     /// The same, by what policy has primaries write.
     pub fn by(self, policy: &Policy) -> Self {
         Self { marked: policy.binlog_marks_ms > 0, ..self }

@@ -34,7 +34,7 @@ fn of_job(fleet: &Fleet<'_>, job: &Job) -> Option<String> {
 /// The new source has to come as far as the server first.
 fn waits(fleet: &Fleet<'_>, server: &ServerId, to: &ServerId) -> Option<String> {
     let (below, above) = (fleet.seat(server).ok()?.facts?, fleet.seat(to).ok()?.facts?);
-    let lacks = above.executed.lacks(&rules::must_hold(below));
+    let lacks = above.executed.lacks(&rules::must_hold(fleet.cluster, below, above));
     (lacks > 0).then(|| {
         let (below, above) = (fleet.name(server), fleet.name(to));
         format!(
@@ -54,6 +54,9 @@ fn of_chore(fleet: &Fleet<'_>, server: &ServerId, chore: &Chore) -> Option<&'sta
             "what that transaction changed is missing there from then on: compare the data, or build it anew"
         }
         Chore::CommitEmpty { .. } => "what those transactions wrote stays where it is, and nowhere else",
+        Chore::RebuildWithout { .. } => {
+            "what those transactions wrote stays there; all its binlogs are deleted"
+        }
         Chore::PurgeLogs { .. } => {
             "a replica that was away for longer cannot come back by itself, and no backup is brought further by them"
         }

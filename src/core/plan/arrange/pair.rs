@@ -37,12 +37,7 @@ pub fn plan(
             if let Some(why) = hinders(seat, &primary.server, facts) {
                 return refuse(format!("{} cannot replicate from {name}: {why}", primary.address));
             }
-            let options = SourceOptions {
-                source: name.clone(),
-                heartbeat_ms: state.policy.heartbeat_ms,
-                connect_retry_s: state.policy.connect_retry_s,
-                gtid_slave_pos: None,
-            };
+            let options = SourceOptions::of(name, &state.policy);
             let channel = String::new();
             let back = Chore::Unpair { channel: channel.clone() };
             (Chore::Pair { channel, options }, Some(back), format!("pair {} with {name}", primary.address))

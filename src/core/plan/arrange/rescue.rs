@@ -1,9 +1,12 @@
-//! New places for the replicas of dead sources: below a sibling of the source, or whoever stands above it.
+//! New places for the replicas of dead sources: below a sibling of the source, whoever stands above it, or one of their own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use super::{Edges, Fleet, fleet::Seat, rules::may_follow};
-use crate::model::{address::Address, server::ServerId};
+use super::{Edges, Fleet, fleet::Seat, rules::may_follow_on, way::Way};
+use crate::model::{address::Address, gtid::GtidSet, server::ServerId};
 
 /// Who goes where, and why some can go nowhere.
 #[derive(Debug, Default, PartialEq)]
@@ -14,8 +17,17 @@ pub struct Rescue {
     pub left: Vec<String>,
 }
 
+/// What a place is to the dead source, the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kin {
+    Sibling,
+    Above,
+    Own,
+}
+
 /// Each replica that answers gets the best place that it can take by itself: in its datacenter first, then a sibling of its dead
-/// source before whoever stood above that, then the one with the fewest replicas.
+/// source before whoever stood above that, before one of their own that has found a place; then the one with the fewest replicas.
+/// The most complete is placed first: so one stream leaves a datacenter, and it serves those who need what all others have purged.
 pub fn plan(
     fleet: &Fleet<'_>,
     dead: &BTreeSet<ServerId>,
@@ -24,23 +36,29 @@ pub fn plan(
     let mut rescue = Rescue::default();
     let mut load: BTreeMap<&ServerId, usize> = BTreeMap::new();
     let orphans = dead.iter().flat_map(|source| fleet.replicas_of(source).map(move |seat| (source, seat)));
-    for (source, orphan) in
-        orphans.filter(|(_, seat)| !dead.contains(&seat.member.server) && seat.facts.is_some())
-    {
+    let mut orphans: Vec<_> =
+        orphans.filter(|(_, seat)| !dead.contains(&seat.member.server) && seat.facts.is_some()).collect();
+    let nothing = GtidSet::empty(fleet.cluster.flavor);
+    orphans.sort_by_cached_key(|(_, seat)| Reverse(seat.facts.map(|facts| nothing.lacks(&facts.in_hand()))));
+    let mut placed_outside: Vec<&Seat<'_>> = Vec::new();
+    for (source, orphan) in orphans {
         // What stood above may have died with it: the primary is there for everybody.
         let above = living_above(fleet, source, dead).or(fleet.cluster.primary.as_ref());
         let siblings = above.into_iter().flat_map(|above| fleet.replicas_of(above));
-        let siblings = siblings.filter(|seat| !dead.contains(&seat.member.server)).map(|seat| (0, seat));
-        let top = above.and_then(|above| fleet.seat(above).ok()).map(|seat| (1, seat));
+        let siblings =
+            siblings.filter(|seat| !dead.contains(&seat.member.server)).map(|seat| (Kin::Sibling, seat));
+        let top = above.and_then(|above| fleet.seat(above).ok()).map(|seat| (Kin::Above, seat));
         let home = datacenter_of(&orphan.member.address);
-        let mut places: Vec<(usize, &Seat<'_>)> = siblings.chain(top).collect();
-        places.sort_by_key(|(rank, seat)| {
+        let own = placed_outside.iter().map(|seat| (Kin::Own, *seat));
+        let mut places: Vec<(Kin, &Seat<'_>)> = siblings.chain(top).chain(own).collect();
+        places.sort_by_cached_key(|(rank, seat)| {
             let server = &seat.member.server;
             let taken = fleet.replicas_of(server).count() + load.get(server).copied().unwrap_or(0);
             (datacenter_of(&seat.member.address) != home, *rank, taken, server.clone())
         });
         let mut why = format!("nobody who lives stands above {}", fleet.name(source));
-        let place = places.into_iter().find(|(_, seat)| match may_follow(fleet, orphan, seat) {
+        let way = Way::new(fleet, &rescue.edges);
+        let place = places.into_iter().find(|(_, seat)| match may_follow_on(&way, orphan, seat) {
             Ok(()) => true,
             Err(refused) => {
                 why = refused;
@@ -48,7 +66,8 @@ pub fn plan(
             }
         });
         match place {
-            Some((_, seat)) => {
+            Some((kin, seat)) => {
+                placed_outside.extend((kin != Kin::Own).then_some(orphan));
                 *load.entry(&seat.member.server).or_default() += 1;
                 rescue.edges.insert(orphan.member.server.clone(), seat.member.server.clone());
             }

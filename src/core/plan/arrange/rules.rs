@@ -1,10 +1,20 @@
 //! Whether one server may replicate from another. A refusal is a sentence that names both, with its numbers, and what would help.
 
-use super::fleet::{Fleet, Seat};
+use std::iter;
+
+use super::{
+    Edges,
+    fleet::{Fleet, Seat},
+    position,
+    way::Way,
+};
 use crate::{
-    core::structure::MemberState,
+    core::{
+        plan::applied::stop_would_strand,
+        structure::{Cluster, MemberState},
+    },
     model::{
-        facts::{Receiver, ServerFacts},
+        facts::{Channel, ServerFacts},
         gtid::GtidSet,
         server::Flavor,
     },
@@ -14,10 +24,23 @@ use crate::{
 pub const CATCH_UP_S: u64 = 60;
 
 /// What a source must have, or this server would ask it for what it cannot send. What the server wrote itself (a `FLUSH`) is asked
-/// for by nobody; of MariaDB's sets the position counts.
-pub fn must_hold(facts: &ServerFacts) -> GtidSet {
-    let all = facts.in_hand();
-    all.subtract(&all.written_by(&facts.identity)).position()
+/// for by nobody; nor is, on MySQL, what came down from a replica between it and the primary. Of MariaDB's sets the position counts.
+pub fn must_hold(cluster: &Cluster, facts: &ServerFacts, source: &ServerFacts) -> GtidSet {
+    let first = facts
+        .channels
+        .first()
+        .filter(|_| cluster.flavor == Flavor::MySql)
+        .and_then(|channel| cluster.source_of(channel));
+    let between = iter::successors(first, |member| cluster.members.get(member.source.as_ref()?))
+        .take(cluster.members.len())
+        .take_while(|member| {
+            member.state == MemberState::Normal && cluster.primary.as_ref() != Some(&member.server)
+        });
+    let writers = between.map(|member| &member.identity).filter(|writer| !writer.is_alike(&source.identity));
+    writers
+        .chain([&facts.identity])
+        .fold(facts.in_hand(), |all, writer| all.subtract(&all.written_by(writer)))
+        .position()
 }
 
 /// What a server holds and the primary lacks. What the primary itself wrote may only be on its way to whoever looks.
@@ -28,6 +51,12 @@ pub fn errant(facts: &ServerFacts, primary: &ServerFacts) -> GtidSet {
 
 /// Whether `replica` may be pointed at `source`.
 pub fn may_follow(fleet: &Fleet<'_>, replica: &Seat<'_>, source: &Seat<'_>) -> Result<(), String> {
+    may_follow_on(&Way::new(fleet, &Edges::new()), replica, source)
+}
+
+/// The same, when its turn has come on the way to a wished tree.
+pub(super) fn may_follow_on<'a>(way: &Way<'a>, replica: &Seat<'a>, source: &Seat<'a>) -> Result<(), String> {
+    let fleet = way.fleet;
     let (who, whom) = (&replica.member.address, &source.member.address);
     if replica.member.server == source.member.server {
         return Err(format!("{who} cannot replicate from itself"));
@@ -35,10 +64,11 @@ pub fn may_follow(fleet: &Fleet<'_>, replica: &Seat<'_>, source: &Seat<'_>) -> R
     let below = in_service(replica).and_then(|below| Ok((below, in_service(source)?)));
     let (below, above) = below.map_err(|why| format!("{who} cannot be moved below {whom}: {why}"))?;
     let checks = [
-        is_movable(fleet, replica, below),
-        serves(fleet, source, above),
+        is_movable(way, replica, source, below),
+        serves(way, source, above),
+        replica.receives().and_then(|channel| stop_would_strand(below, channel)),
         suits(below, above),
-        stands_still(replica, source, below, above),
+        stands_still(fleet, replica, source, below, above),
         holds_what_is_needed(below, above),
         holds_nothing_more(fleet, replica, source, below, above),
     ];
@@ -62,8 +92,13 @@ fn in_service<'a>(seat: &Seat<'a>) -> Result<&'a ServerFacts, String> {
     }
 }
 
-fn is_movable(fleet: &Fleet<'_>, replica: &Seat<'_>, facts: &ServerFacts) -> Option<String> {
-    if fleet.cluster.primary.as_ref() == Some(&replica.member.server) {
+fn is_movable<'a>(
+    way: &Way<'a>,
+    replica: &Seat<'a>,
+    source: &Seat<'a>,
+    facts: &ServerFacts,
+) -> Option<String> {
+    if way.fleet.cluster.primary.as_ref() == Some(&replica.member.server) {
         return Some("it is the primary; `quorate switchover` makes another one".into());
     }
     if let Some(alliance) = &facts.alliance {
@@ -76,23 +111,12 @@ fn is_movable(fleet: &Fleet<'_>, replica: &Seat<'_>, facts: &ServerFacts) -> Opt
         )),
         (0, _) => None,
         (1, None) => Some("its source is no member of this cluster".into()),
-        (1, Some(_)) if replica.receives().is_some_and(|channel| !channel.by_gtid) => by_marks(fleet, facts),
+        (1, Some(_)) if replica.receives().is_some_and(|channel| !channel.by_gtid) => {
+            position::hinders(way, replica, source, facts)
+        }
         (1, Some(_)) => None,
         (many, _) => Some(format!("it has {many} sources, and several are never changed")),
     }
-}
-
-/// File and position mean nothing on another source: the same place is found by marks in the binlogs.
-fn by_marks(fleet: &Fleet<'_>, facts: &ServerFacts) -> Option<String> {
-    let why = match (fleet.marked, facts.log_bin && facts.log_replica_updates) {
-        (true, true) => return None,
-        (true, false) => "and does not log what it applies (log_replica_updates), so that it has no marks",
-        (false, _) => {
-            "which mean nothing on another source: switch it to GTID, or let primaries write marks (`quorate policy set \
-             binlog_marks_ms=5000`)"
-        }
-    };
-    Some(format!("it replicates by file and position, {why}"))
 }
 
 /// Whether a server may forget its source, and find back.
@@ -106,7 +130,9 @@ pub fn may_leave(replica: &Seat<'_>) -> Result<(), String> {
         ([channel], _) if !channel.by_gtid => Err(format!(
             "{address} replicates by file and position, and would not find back; switch it to GTID first"
         )),
-        ([_], _) => Ok(()),
+        ([channel], _) => {
+            stop_would_strand(facts, channel).map_or(Ok(()), |why| Err(format!("{address}: {why}")))
+        }
         (many, _) => Err(format!("{address} has {} sources, and only one is ever changed", many.len())),
     }
 }
@@ -122,22 +148,25 @@ pub fn is_back(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<(), String> {
 }
 
 fn replicates(seat: &Seat<'_>) -> bool {
-    seat.receives().is_some_and(|channel| channel.receiver == Receiver::Running && channel.applier_running)
+    seat.receives().is_some_and(Channel::replicates)
 }
 
 /// What a server needs to have replicas.
-fn serves(fleet: &Fleet<'_>, source: &Seat<'_>, facts: &ServerFacts) -> Option<String> {
+fn serves(way: &Way<'_>, source: &Seat<'_>, facts: &ServerFacts) -> Option<String> {
     let address = &source.member.address;
     if !facts.log_bin {
         return Some(format!("{address} writes no binlog (log_bin)"));
     }
-    if fleet.cluster.primary.as_ref() == Some(&source.member.server) {
+    if way.fleet.cluster.primary.as_ref() == Some(&source.member.server) {
         return None;
     }
     if !facts.log_replica_updates {
         return Some(format!("{address} does not log what it applies (log_replica_updates)"));
     }
-    (!replicates(source)).then(|| format!("{address} does not replicate itself"))
+    // One whose source is dead receives again once it was moved itself, which comes first.
+    let will = way.stage_of(&source.member.server).is_some()
+        && source.receives().is_some_and(|channel| channel.applier_running);
+    (!replicates(source) && !will).then(|| format!("{address} does not replicate itself"))
 }
 
 /// Version, binlog format, filters.
@@ -168,6 +197,7 @@ fn suits(below: &ServerFacts, above: &ServerFacts) -> Option<String> {
 
 /// A moved server receives nothing until its new source holds what it holds.
 fn stands_still(
+    fleet: &Fleet<'_>,
     replica: &Seat<'_>,
     source: &Seat<'_>,
     below: &ServerFacts,
@@ -178,8 +208,8 @@ fn stands_still(
     if channel.delay_s > own {
         return Some(format!("that one is delayed by {} s on purpose, this one by {own} s", channel.delay_s));
     }
-    let lacks = above.executed.lacks(&must_hold(below));
     let lag = channel.lag_s.filter(|lag| *lag > CATCH_UP_S.saturating_add(channel.delay_s))?;
+    let lacks = above.executed.lacks(&must_hold(fleet.cluster, below, above));
     (lacks > 0).then(|| {
         format!("that one lags {lag} s and lacks {lacks} transactions; it would be waited for, for {CATCH_UP_S} s at most")
     })
@@ -205,7 +235,8 @@ fn holds_nothing_more(
         rest.subtract(&rest.written_by(&primary.identity))
     };
     // Who followed nobody may have been written on meanwhile: there what it wrote itself counts, too.
-    let asked = if below.channels.is_empty() { below.in_hand() } else { must_hold(below) };
+    let asked =
+        if below.channels.is_empty() { below.in_hand() } else { must_hold(fleet.cluster, below, above) };
     let own = errant(asked, above);
     if !own.is_empty() {
         let address = &replica.member.address;

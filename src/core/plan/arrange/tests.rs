@@ -5,9 +5,13 @@ use crate::{
     core::{
         replicated::{Course, Operation, State},
         samples,
-        structure::Cluster,
+        structure::{Cluster, MemberState},
     },
-    model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
+    model::{
+        facts::{Receiver, ServerFacts},
+        gtid::GtidSet,
+        server::Flavor,
+    },
 };
 
 /// The next of a row of numbers below `most`; each seed has its own row.
@@ -174,6 +178,29 @@ fn a_refusal_names_both_servers_and_the_numbers() {
     }
 }
 
+/// Servers 2 and 3 below server 1, 4 below 3, 5 below 4, all by file and position.
+#[test]
+fn by_coordinates_a_place_is_known_one_step_away() {
+    let mut cluster = samples::cluster(Flavor::MySql, 5);
+    let mut facts = (1..=5).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
+    follow(&mut cluster, &mut facts, 4, 3);
+    follow(&mut cluster, &mut facts, 5, 4);
+    facts.values_mut().flat_map(|said| &mut said.channels).for_each(|channel| channel.by_gtid = false);
+    let moved = |edges: &[(u32, u32)]| {
+        planned(
+            &cluster,
+            &facts,
+            &edges.iter().map(|(who, to)| (samples::id(*who), samples::id(*to))).collect(),
+        )
+    };
+    assert!(moved(&[(4, 1)]).unwrap().through.contains(&samples::id(3)), "its guide stays meanwhile");
+    assert_eq!(moved(&[(3, 2)]).unwrap().stages.len(), 1);
+    assert_eq!(moved(&[(4, 1), (3, 4)]).unwrap().stages.len(), 2, "a swap: up, then below a sibling");
+    for far in [&[(4, 2)][..], &[(4, 1), (5, 3)]] {
+        assert!(moved(far).unwrap_err().to_string().contains("binlog_marks_ms"), "{far:?}");
+    }
+}
+
 /// What a source holds alone it would send to whoever follows it.
 #[test]
 fn transactions_that_the_primary_lacks_spread_nowhere() {
@@ -191,6 +218,50 @@ fn transactions_that_the_primary_lacks_spread_nowhere() {
         let why = planned(&cluster, &facts, &wish).expect_err("it would spread").to_string();
         assert!(why.contains(&own) && why.contains("it would spread"), "{why}");
     }
+}
+
+#[test]
+fn a_server_forgets_only_what_nobody_would_miss_or_send_again() {
+    let mut cluster = samples::cluster(Flavor::MySql, 4);
+    let mut facts = (1..=4).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
+    follow(&mut cluster, &mut facts, 3, 2);
+    facts
+        .values_mut()
+        .skip(1)
+        .for_each(|said| said.executed = samples::set(&format!("{}:1", samples::id(2))));
+    let rebuilt = |n| {
+        chores::plan(&State::default(), &Fleet::new(&cluster, &facts), &samples::id(n), &Want::RebuildErrant)
+    };
+    assert!(rebuilt(2).unwrap_err().to_string().contains("its replicas need its binlogs"));
+    assert!(rebuilt(3).unwrap_err().to_string().contains("would send them again"));
+    assert_eq!(rebuilt(4).unwrap().0.stages.len(), 1);
+}
+
+/// One `FLUSH` on a source must not tie its replicas to it, least of all when it is dead.
+#[test]
+fn what_its_source_wrote_keeps_no_replica_from_leaving_it() {
+    let below_writer = |state: MemberState| {
+        refusal(|cluster, facts| {
+            follow(cluster, facts, 4, 3);
+            facts.remove(&samples::id(3));
+            cluster.members.get_mut(&samples::id(3)).unwrap().state = state.clone();
+            facts.get_mut(&samples::id(4)).unwrap().executed = samples::set(&format!("{}:1", samples::id(3)));
+        })
+    };
+    assert_eq!(below_writer(MemberState::Normal), "1 stages");
+    assert!(below_writer(MemberState::Replaced).contains("which the primary lacks"), "a failover lost that");
+}
+
+#[test]
+fn a_chain_is_made_in_one_stage_and_a_move_by_hand_counts_at_once() {
+    let cluster = samples::cluster(Flavor::MySql, 5);
+    let mut facts = (1..=5).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
+    let chain = (3..=5).map(|n| (samples::id(n), samples::id(n - 1))).collect();
+    assert_eq!(planned(&cluster, &facts, &chain).unwrap().stages.len(), 1);
+    follow(&mut cluster.clone(), &mut facts, 3, 2);
+    let said = Fleet::new(&cluster, &facts).as_they_say();
+    assert_eq!(plan(&said, &[(samples::id(3), samples::id(1))].into()).unwrap().stages.len(), 1);
+    assert!(plan(&said, &[(samples::id(2), samples::id(3))].into()).is_err(), "a ring");
 }
 
 #[test]
@@ -304,7 +375,7 @@ fn semi_sync_begins_with_those_who_acknowledge_and_ends_with_them() {
 fn a_thousand_plans_for_two_hundred_servers() {
     let mut row = 7;
     let (cluster, facts) = fleet(&mut row, 200);
-    let wish: Edges = (3..=200).map(|n| (samples::id(n), samples::id(1 + next(&mut row, 2)))).collect();
+    let wish: Edges = (3..=200).map(|n| (samples::id(n), samples::id(1 + next(&mut row, n - 1)))).collect();
     for _ in 0..1_000 {
         plan(&Fleet::new(&cluster, &facts), &wish).unwrap();
     }
@@ -356,6 +427,7 @@ fn replicas_of_a_dead_source_go_to_a_sibling_in_their_datacenter_and_nobody_is_f
     // 2, 3 and 4 follow the primary; the others follow 2, which dies.
     for n in 5..=8 {
         follow(&mut cluster, &mut facts, n, 2);
+        facts.get_mut(&samples::id(n)).unwrap().channels[0].receiver = Receiver::Connecting;
     }
     facts.remove(&samples::id(2));
     let dead = BTreeSet::from([samples::id(2)]);
@@ -375,6 +447,14 @@ fn replicas_of_a_dead_source_go_to_a_sibling_in_their_datacenter_and_nobody_is_f
     let fleet = Fleet::new(&cluster, &facts);
     assert_eq!(places(&fleet, &[]), of([3, 4, 3, 4]), "side by side");
     assert_eq!(places(&fleet, &[4, 7, 8]), of([3, 3, 4, 4]), "in their datacenters");
+    assert_eq!(places(&fleet, &[6, 7, 8]), of([3, 4, 6, 6]), "one of their own leaves the datacenter");
+    let mut purged = facts.clone();
+    let first = |until: u32| samples::set(&format!("{}:1-{until}", samples::id(1)));
+    for (n, holds, lacks) in [(1, 9, true), (3, 9, true), (4, 9, true), (7, 8, false)] {
+        let said = purged.get_mut(&samples::id(n)).unwrap();
+        (said.executed, said.purged) = (first(holds), lacks.then(|| first(5)));
+    }
+    assert_eq!(places(&Fleet::new(&cluster, &purged), &[]), of([7, 7, 3, 7]), "only it has what they need");
     let mut alone = facts.clone();
     alone.retain(|server, _| ![3, 4].map(samples::id).contains(server));
     assert_eq!(places(&Fleet::new(&cluster, &alone), &[]), of([1, 1, 1, 1]), "the one above");

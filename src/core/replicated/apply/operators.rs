@@ -211,6 +211,9 @@ impl State {
         }
         policy.check().map_err(Refusal::Invalid)?;
         let changes = self.policy.changes(policy).join(", ");
+        if policy.datacenter_query.is_none() {
+            self.sites.clear();
+        }
         self.policy = policy.clone();
         self.policy_version += 1;
         for cluster in self.clusters.values_mut() {

@@ -1,10 +1,12 @@
 //! What kind of change each is: since when it is understood, whether servers are changed on account of it, and its name.
 
-use super::{Change, MENDING_LEVEL, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
-use crate::core::replicated::state::{FIRST_FEATURE_LEVEL, OBSERVE_LEVEL, SINKS_LEVEL, TAGS_LEVEL};
+use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
+use crate::core::replicated::state::{
+    FIRST_FEATURE_LEVEL, OBSERVE_LEVEL, SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
+};
 
 impl Change {
-    /// The feature level that brought it: it may be proposed once every voter understands that (design: a node that
+    /// The feature level that brought it: it may be proposed once every voter understands that (a node that
     /// meets a command it does not know stops).
     pub fn level(&self) -> u32 {
         match self {
@@ -12,15 +14,15 @@ impl Change {
             Self::TakeBack { .. } => TAKE_BACK_LEVEL,
             Self::IssueOrder { .. } => 2,
             Self::RecordTold { .. } => SINKS_LEVEL,
-            Self::StartOperation(start) if start.pairs() => MENDING_LEVEL,
+            Self::StartOperation(start) => start.level(),
+            Self::RecordSites { .. } => SITES_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
                 OBSERVE_LEVEL
             }
-            Self::StartOperation(_)
-            | Self::AdvanceOperation { .. }
-            | Self::UndoOperation { .. }
-            | Self::FinishOperation { .. } => OPERATIONS_LEVEL,
+            Self::AdvanceOperation { .. } | Self::UndoOperation { .. } | Self::FinishOperation { .. } => {
+                OPERATIONS_LEVEL
+            }
             // All that the first release knows. A later addition gets an arm of its own here.
             _ => FIRST_FEATURE_LEVEL,
         }
@@ -75,6 +77,7 @@ impl Change {
             Self::SetTag { .. } => "set_tag",
             Self::SetPolicy { .. } => "set_policy",
             Self::ConfirmMember { .. } => "confirm_member",
+            Self::RecordSites { .. } => "record_sites",
             Self::Note { .. } => "note",
             Self::RecordTold { .. } => "record_told",
             Self::Tick => "tick",

@@ -80,6 +80,13 @@ impl Given {
         self.wish != ReplicationTls::Required || channel.tls
     }
 
+    /// It gets the account of this node's file, if the source lets that in now.
+    pub(super) async fn renew(&mut self) -> bool {
+        let (account, node) = (self.executor.as_replicas(), self.executor.node);
+        self.credentials = access::lets_in(&self.source.source, &account, node).await;
+        self.credentials
+    }
+
     /// What is given instead after the receiver's `error`, once; with a note on it.
     pub(super) async fn instead(&mut self, error: u32) -> Option<&'static str> {
         if DENIED.contains(&error) && !self.credentials && !self.tried {

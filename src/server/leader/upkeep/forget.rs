@@ -6,15 +6,16 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::Pass;
 use crate::{
     core::{
+        operation::warrant::Warrant,
         replicated::recovery::Ending,
         step::{Action, Step},
         structure::Cluster,
     },
-    executor::Permit,
     model::{
         facts::{Receiver, ServerFacts},
         server::ServerId,
     },
+    server::driver::Driver,
 };
 
 /// Bound of the attempt; the next pass makes another.
@@ -28,12 +29,8 @@ impl Pass {
     ) {
         let Some(facts) = cluster.primary.as_ref().and_then(|primary| facts.get(primary)) else { return };
         let Some((recovery, step)) = self.left_over(cluster, facts) else { return };
-        let Ok(confirmed) = self.tools.barrier_over_session(&step.target, WITHIN).await else { return };
-        if self.left_over(cluster, facts).is_none() {
-            return;
-        }
-        let permit = Permit::new(recovery.to_string(), recovery, self.term, confirmed, WITHIN);
-        let end = self.tools.ports.servers.run(permit, step.clone(), WITHIN).await;
+        let driver = Driver::new(&self.tools, self.term, Warrant::Promoted(recovery));
+        let Ok(end) = driver.step(step.clone(), WITHIN).await else { return };
         tracing::info!(recovery, step = %step, end = %end, "the source of before its promotion");
     }
 

@@ -6,11 +6,11 @@ use std::{sync::PoisonError, time::Duration};
 use super::Pass;
 use crate::{
     core::{
+        operation::warrant::Warrant,
         step::{Action, Chore, Step},
         structure::{Cluster, Member},
     },
-    executor::Permit,
-    server::observer::Seen,
+    server::{driver::Driver, observer::Seen},
 };
 
 /// Bound of writing one.
@@ -25,20 +25,11 @@ impl Pass {
         if every_ms == 0 || !by_position || !self.is_mark_due(cluster, every_ms) {
             return;
         }
-        let target = primary.target();
-        let Ok(confirmed) = self.tools.barrier_over_session(&target, WITHIN).await else { return };
-        let stands = self.tools.read(|state| {
-            let now = state.clusters.get(&cluster.id);
-            now.is_some_and(|now| now.slot.is_none() && now.primary.as_ref() == Some(&primary.server))
-        });
-        if !stands {
-            return;
-        }
-        let (index, name) =
-            (self.tools.ports.log.applied_now(), self.tools.ports.host.unique().replace('-', ""));
-        let permit = Permit::new(format!("care of {}", cluster.id), index, self.term, confirmed, WITHIN);
-        let step = Step { target, action: Action::Tend(Chore::Mark { name }) };
-        let end = self.tools.ports.servers.run(permit, step, WITHIN).await;
+        let driver =
+            Driver::new(&self.tools, self.term, Warrant::Primary(cluster.id.clone(), primary.server.clone()));
+        let name = self.tools.ports.host.unique().replace('-', "");
+        let step = Step { target: primary.target(), action: Action::Tend(Chore::Mark { name }) };
+        let Ok(end) = driver.step(step, WITHIN).await else { return };
         if !end.is_done() {
             tracing::info!(cluster = %cluster.id, %end, "no mark was written into its binlog");
         }

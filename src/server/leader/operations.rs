@@ -1,5 +1,5 @@
 //! Operations in the leader's hands: their jobs are done stage by stage, and taken back where one fails. What comes next is
-//! `core::operation::sequence`'s to say.
+//! `core::operation::stages`' to say.
 
 mod job;
 
@@ -7,16 +7,24 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
-use self::job::{Ended, Hindered};
+use self::job::Ended;
 use super::Leader;
 use crate::{
     core::{
-        operation::sequence::{self, Next},
-        replicated::{Change, Job, Operation, Outcome, StepRecord},
+        operation::{
+            sequence,
+            stages::{self, Next},
+            warrant::Warrant,
+        },
+        replicated::{Change, Job, Operation, StepRecord},
         structure::Target,
     },
     model::server::ServerId,
-    server::{group::SELF, observer::ObserverHandle, tools::Tools},
+    server::{
+        driver::{Driver, Hindered},
+        observer::ObserverHandle,
+        tools::Tools,
+    },
 };
 
 /// How often those who wait for an operation are told of jobs that have ended.
@@ -30,35 +38,31 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 impl Leader {
     /// Nobody waits for an operation: its tasks end as soon as the log says that it may not go on.
-    pub(super) fn stop_sequences(&mut self) {
-        self.sequences.retain(|_, task| !task.is_finished());
+    pub(super) fn stop_operations(&mut self) {
+        self.operations.retain(|_, task| !task.is_finished());
         let over: Vec<u64> = self.tools.read(|state| {
-            let goes_on = |id: &u64| {
-                let operation = state.operations.get(id);
-                operation.is_some_and(|operation| sequence::next(state, operation) != Next::Over)
-            };
-            self.sequences.keys().copied().filter(|id| !goes_on(id)).collect()
+            self.operations.keys().copied().filter(|id| !Warrant::Operation(*id).stands(state)).collect()
         });
         for id in over {
-            if let Some(task) = self.sequences.remove(&id) {
+            if let Some(task) = self.operations.remove(&id) {
                 task.abort();
             }
         }
     }
 
     /// Every operation that has something left to do is driven here while this node leads.
-    pub(super) fn tend_sequences(&mut self) {
+    pub(super) fn tend_operations(&mut self) {
         let due: Vec<u64> = self.tools.read(|state| {
             let open = state.operations.values().filter(|operation| !operation.course.ended());
-            let ours = open.filter(|operation| !self.sequences.contains_key(&operation.id));
-            let due = ours.filter(|operation| sequence::next(state, operation) != Next::Over);
+            let ours = open.filter(|operation| !self.operations.contains_key(&operation.id));
+            let due = ours.filter(|operation| stages::next(state, operation) != Next::Over);
             due.map(|operation| operation.id).collect()
         });
         for id in due {
-            let worker = Sequence {
+            let worker = Worker {
                 tools: self.tools.clone(),
                 observer: self.observer.clone(),
-                term: self.leadership.term,
+                driver: Driver::new(&self.tools, self.leadership.term, Warrant::Operation(id)),
                 id,
                 began_ms: self.tools.now_ms(),
             };
@@ -68,17 +72,17 @@ impl Leader {
                     worker.tools.sleep(PAUSE).await;
                 }
             }));
-            self.sequences.insert(id, task);
+            self.operations.insert(id, task);
         }
     }
 }
 
 /// One operation, while this node drives it.
 #[derive(Clone)]
-struct Sequence {
+struct Worker {
     tools: Tools,
     observer: ObserverHandle,
-    term: u64,
+    driver: Driver,
     id: u64,
     /// This node's milliseconds.
     began_ms: u64,
@@ -121,20 +125,20 @@ impl Together {
     }
 }
 
-impl Sequence {
+impl Worker {
     /// An error: the log takes nothing from this node now.
     async fn run(&self) -> Result<(), String> {
         loop {
             let found = self.tools.read(|state| {
                 let operation = state.operations.get(&self.id)?;
-                Some((operation.clone(), sequence::next(state, operation)))
+                Some((operation.clone(), stages::next(state, operation)))
             });
             let Some((operation, next)) = found else { return Ok(()) };
             let (id, stage) = (self.id, operation.stage);
             let change = match next {
                 Next::Over => return Ok(()),
                 Next::Do(jobs) => {
-                    let Together { steps, failed, .. } = self.all(jobs, Some(stage)).await?;
+                    let Together { steps, failed, .. } = self.all(jobs, Some(stage), operation.each).await?;
                     match failed.is_empty() || operation.each {
                         true => Change::AdvanceOperation { operation: id, stage: stage + 1, steps },
                         false => Change::UndoOperation { operation: id, why: told(&failed), steps },
@@ -143,7 +147,7 @@ impl Sequence {
                 Next::TakeBack(stages) => {
                     let mut all = Together::default();
                     for jobs in stages {
-                        let Together { steps, failed, .. } = self.all(jobs, None).await?;
+                        let Together { steps, failed, .. } = self.all(jobs, None, true).await?;
                         all.steps.extend(steps);
                         all.failed.extend(failed);
                     }
@@ -156,28 +160,19 @@ impl Sequence {
                     Change::FinishOperation { operation: id, left, steps: Vec::new() }
                 }
             };
-            self.propose(change).await?;
+            self.driver.commit(change).await?;
         }
     }
 
-    async fn propose(&self, change: Change) -> Result<(), String> {
-        match self.tools.group.propose(self.term, change, SELF, None).await {
-            Ok(committed) => match committed.outcome {
-                Outcome::Refused(refusal) => Err(refusal.to_string()),
-                _ => Ok(()),
-            },
-            Err(error) => Err(error.to_string()),
-        }
-    }
-
-    /// Does jobs side by side: those of a stage, of which no other begins after a failure, or such as take something back.
-    async fn all(&self, jobs: Vec<Job>, stage: Option<usize>) -> Result<Together, String> {
+    /// Does jobs side by side: those of a stage, or such as take something back. No other begins after a failure, unless `each` counts
+    /// for itself.
+    async fn all(&self, jobs: Vec<Job>, stage: Option<usize>, each: bool) -> Result<Together, String> {
         let at_once = self.tools.read(|state| state.policy.moves_at_once) as usize;
         let (mut waiting, mut work, mut running) = (VecDeque::from(jobs), JoinSet::new(), 0);
         let (results, mut ended) = mpsc::unbounded_channel::<Ended>();
         let (mut all, mut told) = (Together::default(), Instant::now());
         loop {
-            while running < at_once && all.here.is_none() && (stage.is_none() || all.failed.is_empty()) {
+            while running < at_once && all.here.is_none() && (each || all.failed.is_empty()) {
                 let Some(job) = waiting.pop_front() else { break };
                 let (this, results) = (self.clone(), results.clone());
                 running += 1;
@@ -193,14 +188,14 @@ impl Sequence {
             all.take(one);
             if let Some(stage) = stage.filter(|_| running > 0 && told.elapsed() >= TELL) {
                 let steps = std::mem::take(&mut all.steps);
-                self.propose(Change::AdvanceOperation { operation: self.id, stage, steps }).await?;
+                self.driver.commit(Change::AdvanceOperation { operation: self.id, stage, steps }).await?;
                 told = Instant::now();
             }
         }
     }
 
     fn target(&self, server: &ServerId) -> Option<Target> {
-        self.tools.read(|state| state.cluster_of(server)?.members.get(server).map(|member| member.target()))
+        self.tools.read(|state| sequence::job::target(state, server))
     }
 
     /// Until this node has seen the servers in their new places: what it saw before would be taken for a change by hand. Who was not
@@ -212,7 +207,7 @@ impl Sequence {
             .flatten()
             .filter_map(|job| Some((job.server.clone(), self.target(job.source()?)?)))
             .collect();
-        self.observer.inventory(operation.holds().cloned().collect()).await;
+        self.observer.reprobe(operation.cluster.clone()).await;
         let until = Instant::now() + SEEN;
         while !missing.is_empty() && Instant::now() < until {
             let Some(seen) = self.observer.look(operation.cluster.clone()).await else { break };

@@ -1,0 +1,14 @@
+//! Queries of people's own, which policy has servers answer.
+
+/// Longest one.
+const QUERY_MAX: usize = 1_000;
+
+/// Why it cannot be asked, as the end of a sentence about it.
+pub fn check(sql: &str) -> Result<(), &'static str> {
+    match sql.split_whitespace().next() {
+        _ if sql.len() > QUERY_MAX => Err("has more than 1000 characters"),
+        verb if verb.is_none_or(|verb| !verb.eq_ignore_ascii_case("select")) => Err("is not a SELECT"),
+        _ if sql.contains(';') => Err("must be one statement, without `;`"),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,51 @@
+//! Where a server says that it stands.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::words::tame;
+
+/// Longest name of a datacenter or a region.
+const NAME_MAX: usize = 100;
+
+/// Its answer to policy `datacenter_query`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Site {
+    /// The first column.
+    pub datacenter: String,
+    /// The second, where there is one.
+    pub region: Option<String>,
+}
+
+impl Site {
+    /// From the first row of the answer.
+    pub fn read(row: &[Option<String>]) -> Result<Self, String> {
+        let name =
+            |at: usize| Some(tame(row.get(at)?.as_deref()?.trim(), NAME_MAX)).filter(|name| !name.is_empty());
+        Ok(Self { datacenter: name(0).ok_or("the answer is empty")?, region: name(1) })
+    }
+}
+
+impl fmt::Display for Site {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.datacenter)?;
+        self.region.iter().try_for_each(|region| write!(f, " (region {region})"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blanks_and_nulls_are_no_names() {
+        let read = |row: &[Option<&str>]| {
+            let row: Vec<_> = row.iter().map(|value| value.map(str::to_owned)).collect();
+            Site::read(&row).ok().map(|site| site.to_string())
+        };
+        assert_eq!(read(&[Some(" dc1 "), Some("eu")]).unwrap(), "dc1 (region eu)");
+        assert_eq!(read(&[Some("dc1"), None]).unwrap(), "dc1");
+        assert_eq!([read(&[]), read(&[None, Some("eu")]), read(&[Some(" ")])], [None, None, None]);
+    }
+}
