@@ -5,6 +5,7 @@ mod analysis;
 mod asked;
 mod clusters;
 mod done;
+mod errant;
 mod fleet;
 mod group;
 mod history;

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::keys::{Fate, fate};
+use crate::model::query;
 
 /// One key.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -40,6 +41,8 @@ pub struct Config {
     /// Servers that are never promoted.
     never_promoted: Vec<Regex>,
     aliases: Vec<(Regex, String)>,
+    /// For the datacenter, and for the region.
+    site_queries: [Option<String>; 2],
 }
 
 /// Hooks with the events that tell the same.
@@ -71,9 +74,17 @@ impl Config {
                 config.lines.push(Line { key: key.clone(), fate: Fate::Needless, note: "not set".into() });
                 continue;
             }
-            let (fate, note) = config.judge(key, value).map_err(|why| format!("key {key}: {why}"))?;
+            let (fate, note) = config.take_key(key, value).map_err(|why| format!("key {key}: {why}"))?;
             config.lines.push(Line { key: key.clone(), fate, note });
         }
+        let sites = match &config.site_queries {
+            // A region is one of datacenters: where none are named, each is its only one.
+            [datacenter, Some(region)] => {
+                Some(format!("SELECT ({}), ({region})", datacenter.as_ref().unwrap_or(region)))
+            }
+            [datacenter, None] => datacenter.clone(),
+        };
+        config.policy.extend(sites.map(|sql| ("datacenter_query", json!(sql))));
         Ok(config)
     }
 
@@ -105,7 +116,7 @@ impl Config {
         })
     }
 
-    fn judge(&mut self, key: &str, value: &Value) -> Result<(Fate, String), String> {
+    fn take_key(&mut self, key: &str, value: &Value) -> Result<(Fate, String), String> {
         let is = |name: &str| key.eq_ignore_ascii_case(name);
         if let Some((hook, event)) = HOOKS.into_iter().find(|(hook, _)| is(hook)) {
             return self.hook(hook, event, &texts(value)?);
@@ -148,7 +159,21 @@ impl Config {
             }
             () if is("FailMasterPromotionOnLagMinutes") => match number(value)? {
                 0 => Ok((Fate::Needless, "0: no limit".into())),
-                minutes => policy("drain_max_ms", json!((minutes * 60_000).max(10_000))),
+                minutes => policy("failover_lag_max_s", json!(minutes.saturating_mul(60) - 1)),
+            },
+            () if is("AutoPseudoGTID") => {
+                policy("binlog_marks_ms", json!(if switch(value)? { 5_000 } else { 0 }))
+            }
+            () if is("ReplicationLagQuery") || is("SlaveLagQuery") => match statement(value) {
+                Ok(sql) => policy("lag_by", json!({ "query": sql })),
+                Err(why) => Ok((Fate::NotSupported, why)),
+            },
+            () if is("DetectDataCenterQuery") || is("DetectRegionQuery") => match statement(value) {
+                Ok(sql) => {
+                    self.site_queries[usize::from(is("DetectRegionQuery"))] = Some(sql);
+                    taken("policy datacenter_query".into())
+                }
+                Err(why) => Ok((Fate::NotSupported, why)),
             },
             () if is("RecoverIntermediateMasterClusterFilters") => policy("on_dead_source", json!("move")),
             () if is("RecoverMasterClusterFilters") => {
@@ -246,6 +271,12 @@ fn is_nothing(value: &Value) -> bool {
     }
 }
 
+/// A query as policy takes it.
+fn statement(value: &Value) -> Result<String, String> {
+    let sql = value.as_str().unwrap_or_default().trim().trim_end_matches(';');
+    query::check(sql).map(|()| sql.to_owned()).map_err(|why| format!("it {why}"))
+}
+
 fn number(value: &Value) -> Result<u64, String> {
     let text = value.as_str().map(str::trim).and_then(|text| text.parse().ok());
     // 600.0 is what some programs make of 600.
@@ -314,6 +345,16 @@ mod tests {
         assert_eq!(config.commands["postmasterfailover-1"][2], "move-vip {failedHost} >> /tmp/log");
         assert_eq!(config.sinks["postmasterfailover-1"]["events"][0], "published");
         assert_eq!(config.asked_first.as_deref(), Some("prefailover-1"));
+    }
+
+    #[test]
+    fn its_queries_become_policy() {
+        let text = r#"{"DetectRegionQuery": "select 'eu';", "DetectDataCenterQuery": "select dc from m.h",
+            "ReplicationLagQuery": "select lag from m.h", "SlaveLagQuery": "call lag()"}"#;
+        let config = Config::of(text.as_bytes()).unwrap();
+        assert_eq!(config.policy["datacenter_query"], "SELECT (select dc from m.h), (select 'eu')");
+        assert_eq!(config.policy["lag_by"], json!({"query": "select lag from m.h"}));
+        assert_eq!(config.lines.last().unwrap().note, "it is not a SELECT");
     }
 
     #[test]

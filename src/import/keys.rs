@@ -90,12 +90,12 @@ const KEYS: &[(&str, Fate, &str)] = &[
         "every replica is adopted, as a failover has to re-point it; `quorate forget --server`, or `quorate downtime`",
     ),
     (
-        "ReplicationLagQuery SlaveLagQuery DetectInstanceAliasQuery DetectPseudoGTIDQuery DetectSemiSyncEnforcedQuery",
+        "DetectInstanceAliasQuery DetectPseudoGTIDQuery DetectSemiSyncEnforcedQuery",
         NotSupported,
-        "no queries of others are run on servers; lag is what the server says",
+        "only queries for lag and datacenter are run on servers",
     ),
     (
-        "DetectClusterAliasQuery DetectClusterDomainQuery DetectPromotionRuleQuery DetectDataCenterQuery DetectRegionQuery \
+        "DetectClusterAliasQuery DetectClusterDomainQuery DetectPromotionRuleQuery \
       DetectPhysicalEnvironmentQuery DataCenterPattern RegionPattern PhysicalEnvironmentPattern",
         Differently,
         "what it has found is taken over from its state: --api, --sqlite or --mysql",
@@ -118,10 +118,10 @@ const KEYS: &[(&str, Fate, &str)] = &[
         "a rule by `register-candidate` holds for an hour, one by `quorate promotion-rule` until it is changed",
     ),
     (
-        "AutoPseudoGTID PseudoGTIDPattern PseudoGTIDPatternIsFixedSubstring PseudoGTIDMonotonicHint BinlogEventsChunkSize \
+        "PseudoGTIDPattern PseudoGTIDPatternIsFixedSubstring PseudoGTIDMonotonicHint BinlogEventsChunkSize \
       SkipBinlogEventsContaining",
-        NotSupported,
-        "GTID is needed",
+        Differently,
+        "policy binlog_marks_ms writes marks; orchestrator's are known, too",
     ),
     (
         "VerifyReplicationFilters UseSuperReadOnly ReduceReplicationAnalysisCount ApplyMySQLPromotionAfterMasterFailover \

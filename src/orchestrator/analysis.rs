@@ -11,10 +11,14 @@ use super::{
 };
 use crate::proto::v1 as pb;
 
+/// What orchestrator tells by `/api/problems` alone: who is called at night for any line of an analysis is not for these.
+const OF_ONE_REPLICA: [&str; 3] = ["UnreachableReplica", "StoppedReplica", "LaggingReplica"];
+
 /// Problems of a cluster, or of one of its servers.
 pub fn of(cluster: &pb::Cluster, server: Option<&str>) -> Vec<Value> {
     let wanted = |problem: &&pb::Problem| server.is_none_or(|server| server == subject(cluster, problem));
-    cluster.problems.iter().filter(wanted).map(|problem| one(cluster, problem)).collect()
+    let analysed = cluster.problems.iter().filter(|problem| !OF_ONE_REPLICA.contains(&problem.code.as_str()));
+    analysed.filter(wanted).map(|problem| one(cluster, problem)).collect()
 }
 
 /// Whom it is about: the primary, where it is about the cluster.
@@ -44,7 +48,7 @@ fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
         "AnalyzedInstanceMasterKey": key(member.map_or("", |member| &member.source)),
         "ClusterDetails": info(cluster),
         "AnalyzedInstanceDataCenter": member.map_or("", |member| &member.datacenter),
-        "AnalyzedInstanceRegion": "",
+        "AnalyzedInstanceRegion": member.map_or("", |member| &member.region),
         "AnalyzedInstancePhysicalEnvironment": "",
         "IsMaster": server == cluster.primary,
         "IsCoMaster": member.is_some_and(|member| fleet::in_ring(cluster).contains(&member.server.as_str())),

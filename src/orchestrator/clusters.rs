@@ -23,7 +23,7 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         ("clusters", []) => of_all(group, |all| all.iter().map(fleet::name).collect()).await,
         ("clusters-info", []) => of_all(group, |all| all.iter().map(info).collect()).await,
         ("masters", []) => of_all(group, |all| all.iter().filter_map(writable_primary).collect()).await,
-        ("all-instances", []) => members(group, "", |_, _| true).await,
+        ("all-instances", []) => search(group, "").await,
         ("bulk-instances", []) => {
             let keys =
                 |cluster: &pb::Cluster| cluster.members.iter().map(|m| instance::key(&m.address)).collect();
@@ -31,8 +31,8 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         }
         ("search", []) => search(group, asked.said("s")).await,
         ("search", [text]) => search(group, text).await,
-        ("downtimed", []) => members(group, "", |_, member| member.downtime.is_some()).await,
-        ("downtimed", [hint]) => members(group, hint, |_, member| member.downtime.is_some()).await,
+        ("downtimed", []) => members(group, "", is_downtimed).await,
+        ("downtimed", [hint]) => members(group, hint, is_downtimed).await,
         ("problems", []) => members(group, "", |_, member| has_problem(member)).await,
         ("problems", [hint]) => members(group, hint, |_, member| has_problem(member)).await,
         ("cluster", [hint] | ["alias", hint]) => members(group, hint, |_, _| true).await,
@@ -92,6 +92,10 @@ async fn members(group: &dyn Group, hint: &str, wanted: impl Fn(&pb::Cluster, &p
     Answer::plain(of_each.collect::<Vec<_>>())
 }
 
+fn is_downtimed(cluster: &pb::Cluster, member: &pb::Member) -> bool {
+    instance::downtime(cluster, member).is_some()
+}
+
 fn has_problem(member: &pb::Member) -> bool {
     member.downtime.is_none() && !instance::problems(member).is_empty()
 }
@@ -109,7 +113,13 @@ async fn search(group: &dyn Group, text: &str) -> Told {
             || fleet::name(cluster).contains(text)
             || member.server_id.to_string() == text
     };
-    members(group, "", holds).await
+    let mut found = members(group, "", holds).await?;
+    // From the top down, and of one depth the busiest source first.
+    let place = |one: &Value| {
+        (one["ReplicationDepth"].as_u64(), std::cmp::Reverse(one["Replicas"].as_array().map(Vec::len)))
+    };
+    found.body.as_array_mut().into_iter().for_each(|all| all.sort_by_key(place));
+    Ok(found)
 }
 
 /// One line of a list of clusters.

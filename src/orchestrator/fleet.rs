@@ -64,7 +64,7 @@ pub async fn server_at(group: &dyn Group, name: &str) -> Result<Server, Failed> 
 }
 
 /// The member of this address, or the only one whose host name begins so.
-fn member(cluster: &pb::Cluster, name: &str) -> Option<usize> {
+pub fn member(cluster: &pb::Cluster, name: &str) -> Option<usize> {
     let members = cluster.members.iter().enumerate();
     let wanted = Address::parse_with_port(name, SERVER_PORT).ok()?;
     let text = wanted.to_string();

@@ -99,6 +99,9 @@ calls! {
         SetTag(SetTagRequest) -> Changed;
         GetSettings(GetSettingsRequest) -> Settings;
     }
+    Policy {
+        GetPolicy(GetPolicyRequest) -> PolicyDocument;
+    }
     Nodes {
         Status(StatusRequest) -> GroupStatus;
         TransferLeader(TransferLeaderRequest) -> NodesChanged;

@@ -70,6 +70,17 @@ pub fn errant(member: &pb::Member) -> &str {
     member.live.as_ref().map_or("", |live| live.gtid_ahead.as_str())
 }
 
+/// Its downtime. Scripts know who was lost in a recovery by one of that reason; here it lasts until the server is back.
+pub fn downtime(cluster: &pb::Cluster, member: &pb::Member) -> Option<pb::Pause> {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let is_dead_half =
+        |problem: &pb::Problem| problem.code == "DeadCoPrimary" && problem.server == member.address;
+    let is_lost = matches!(member.state(), pb::MemberState::Replaced | pb::MemberState::Quarantined)
+        || cluster.problems.iter().any(is_dead_half);
+    let lost = || pb::Pause { by: "quorate".into(), why: "lost-in-recovery".into(), left_ms: YEAR_MS };
+    member.downtime.clone().or_else(|| is_lost.then(lost))
+}
+
 /// A whole list.
 pub fn list<'a>(cluster: &pb::Cluster, members: impl IntoIterator<Item = &'a pb::Member>) -> Vec<Value> {
     let mut members: Vec<&pb::Member> = members.into_iter().collect();
@@ -93,7 +104,8 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
     let lag = live.lag_s.filter(|_| !is_primary);
     let replicas: Vec<Value> = sorted(fleet::replicas(cluster, member));
     let seen_ms = member.live.as_ref().map_or(0, |live| now_ms().saturating_sub(live.age_ms));
-    let downtime = member.downtime.as_ref();
+    let downtime = downtime(cluster, member);
+    let downtime = downtime.as_ref();
     let mut instance = json!({
         "Key": key(&member.address),
         "MasterKey": key(&member.source),
@@ -124,13 +136,13 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
         "UsingPseudoGTID": false,
         "ExecutedGtidSet": live.gtid_executed,
         "GtidPurged": live.gtid_purged,
-        "GtidErrant": live.gtid_ahead,
+        "GtidErrant": super::errant::of(cluster, member),
         "SlaveHosts": replicas,
         "Replicas": replicas,
         "ClusterName": fleet::name(cluster),
         "SuggestedClusterAlias": cluster.alias,
         "DataCenter": member.datacenter,
-        "Region": "",
+        "Region": member.region,
         "PhysicalEnvironment": "",
         "ReplicationDepth": member.depth,
         "IsCoMaster": fleet::in_ring(cluster).contains(&member.server.as_str()),

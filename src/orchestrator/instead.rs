@@ -29,31 +29,18 @@ const NEEDLESS: &[(&str, &str)] = &[
 
 /// These do nothing, and their callers learn it.
 const INSTEAD: &[(&str, &str)] = &[
-    ("enable-gtid", "whatever Quorate moves replicates by GTID from then on: `relocate` it"),
+    (
+        "enable-gtid",
+        "a replica keeps its way: set SOURCE_AUTO_POSITION=1 (MariaDB: MASTER_USE_GTID=slave_pos) on it",
+    ),
     ("disable-gtid", "replicas stay with GTID: without it nobody can be promoted safely"),
-    (
-        "gtid-errant-reset-master",
-        "`gtid-errant-inject-empty` makes them known to the cluster; or build the server anew",
-    ),
-    (
-        "change-master-credentials",
-        "docs/operations.md says how the replication password is changed; `restart-replica` uses it",
-    ),
-    (
-        "enable-semi-sync-replica",
-        "semi-sync is a matter of the cluster: `enable-semi-sync-master` on its primary",
-    ),
-    (
-        "disable-semi-sync-replica",
-        "semi-sync is a matter of the cluster: `disable-semi-sync-master` on its primary",
-    ),
     ("restart-replica-statements", "`restart-replica` does it; Quorate runs no statements of others"),
     (
         "kill-query",
         "`quorate switchover --kill-writers` ends what stands in its way; else KILL on the server",
     ),
-    ("last-pseudo-gtid", "Quorate writes no Pseudo-GTID: GTID is needed"),
-    ("master-equivalent", "coordinates are not compared: GTID is needed"),
+    ("last-pseudo-gtid", "`relocate` looks for the last mark by itself (policy binlog_marks_ms)"),
+    ("master-equivalent", "no coordinates are kept: `relocate` finds them when it needs them"),
     ("register-hostname-unresolve", "set `report_host` on the server: it is dialled there"),
     ("deregister-hostname-unresolve", "set `report_host` on the server: it is dialled there"),
     ("raft-add-peer", "`quorate nodes add ID=HOST:PORT`, then `quorate nodes make-voter ID`"),

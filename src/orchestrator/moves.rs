@@ -69,6 +69,10 @@ fn of_one(word: &str, more: &[&str]) -> Option<One> {
         ("purge-binary-logs", [before]) => One::Tend(Want::PurgeLogs((*before).to_owned())),
         ("delay-replication", [seconds]) => One::Tend(Want::DelayS(seconds.parse().ok()?)),
         ("gtid-errant-inject-empty", []) => One::Tend(Want::AdoptErrant(true)),
+        ("gtid-errant-reset-master", []) => One::Tend(Want::RebuildErrant(true)),
+        ("change-master-credentials", []) => One::Tend(Want::RenewAccount(true)),
+        ("enable-semi-sync-replica", []) => One::Tend(Want::Acknowledge(true)),
+        ("disable-semi-sync-replica", []) => One::Tend(Want::Acknowledge(false)),
         ("make-co-master", []) => One::Tend(Want::Pair(true)),
         ("move-up" | "match-up", []) => One::Up,
         ("move-up-replicas" | "match-up-replicas", []) => One::ReplicasUp,
@@ -92,10 +96,14 @@ async fn change(group: &dyn Group, who: (&str, &str), wish: &One) -> Told {
     let server = fleet::server(group, who.0, who.1).await?;
     let address = server.address().to_owned();
     is_new(&server, wish)?;
+    let is_primary = address == server.cluster.primary;
     let itself = || Servers { servers: vec![address.clone()] };
     let wish = match wish {
         One::Tend(want) => Wish::Tend(Tend { server: address.clone(), want: Some(want.clone()) }),
         One::Up => Wish::Up(itself()),
+        One::Apart(true) if is_primary && !server.member().source.is_empty() => {
+            Wish::Tend(Tend { server: server.member().source.clone(), want: Some(Want::Pair(false)) })
+        }
         One::Apart(true) => Wish::Detach(itself()),
         One::Apart(false) => Wish::Attach(itself()),
         One::ReplicasUp => {
@@ -112,6 +120,13 @@ async fn change(group: &dyn Group, who: (&str, &str), wish: &One) -> Told {
             return super::roles::take_over_from(group, &server).await;
         }
         One::Swap => Wish::Swap(address.clone()),
+        // Scripts say this to each server in turn: it must not take the primary's protection away.
+        One::SemiSync(_) if !is_primary => {
+            let why = format!(
+                "needless: {address} is not the primary; that side is switched when a server is promoted"
+            );
+            return Answer::done(why, super::clusters::one(&server));
+        }
         One::SemiSync(on) => {
             let durability = server.cluster.durability.as_ref();
             let acks = if *on { durability.map_or(1, |now| now.acks.max(1)) } else { 0 };
@@ -136,6 +151,9 @@ fn is_new(server: &Server, wish: &One) -> Result<(), Failed> {
     let why = match wish {
         One::Tend(Want::AdoptErrant(_)) if instance::errant(member).is_empty() => {
             format!("gtid-errant-inject-empty will not operate on {address}: it holds no errant GTID")
+        }
+        One::Tend(Want::RebuildErrant(_)) if instance::errant(member).is_empty() => {
+            format!("gtid-errant-reset-master will not operate on {address}: it holds no errant GTID")
         }
         One::Tend(Want::Pair(_)) if fleet::in_ring(&server.cluster).contains(&member.server.as_str()) => {
             format!("instance {address} is already co master of {}", member.source)
@@ -171,6 +189,9 @@ pub async fn plan_below(group: &dyn Group, server: &str, target: &str) -> Result
 async fn relocate_replicas(group: &dyn Group, of: (&str, &str), target: (&str, &str), pattern: &str) -> Told {
     let server = fleet::server(group, of.0, of.1).await?;
     let target = fleet::server(group, target.0, target.1).await?;
+    if server.replicas().all(|replica| replica.address == target.address()) {
+        return Answer::done("Moved 0 replicas", Vec::<serde_json::Value>::new());
+    }
     let (of, target) = (server.address().to_owned(), target.address().to_owned());
     many(group, Wish::Replicas(Replicas { of, target, matching: simple(pattern)? })).await
 }

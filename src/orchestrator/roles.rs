@@ -70,7 +70,39 @@ async fn only_replica(group: &dyn Group, cluster: &str) -> Told {
     }
 }
 
+/// What orchestrator refuses, in the words that scripts look for. `quorate switchover --to` crosses regions when asked to; this never did.
+async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Result<(), super::Failed> {
+    let Some(primary) = cluster.members.iter().find(|member| member.server == cluster.primary_server) else {
+        return Ok(());
+    };
+    let wished = fleet::member(cluster, to).map(|at| &cluster.members[at]);
+    let why = match wished.filter(|wished| wished.source_server == primary.server) {
+        None => format!("{to} must be directly replicating from the master {}", primary.address),
+        Some(wished)
+            if !primary.region.is_empty()
+                && wished.region != primary.region
+                && !crosses_regions(group).await? =>
+        {
+            format!(
+                "{to} stands outside region {}, and policy allow_other_region (PreventCrossRegionMasterFailover) forbids that; \
+             `quorate switchover --to` does it all the same",
+                primary.region
+            )
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(super::Failed::invalid(why))
+}
+
+async fn crosses_regions(group: &dyn Group) -> Result<bool, super::Failed> {
+    let policy = ask(group, pb::GetPolicyRequest::default()).await?;
+    Ok(policy.settings.iter().any(|setting| setting.key == "allow_other_region" && setting.value == "true"))
+}
+
 async fn switchover(group: &dyn Group, cluster: &str, to: &str) -> Told {
+    if !to.is_empty() {
+        may_take_over(group, &fleet::cluster(group, cluster).await?, to).await?;
+    }
     let (cluster, to) = resolved(group, cluster, to).await?;
     let started = ask(group, pb::SwitchoverRequest { cluster, to, ..Default::default() }).await?;
     let record = changed(group, started).await?;

@@ -2,7 +2,7 @@
 
 use super::{
     fleet,
-    instance::{Threads, errant, is_fresh, place},
+    instance::{Threads, is_fresh, place},
 };
 use crate::proto::v1 as pb;
 
@@ -54,7 +54,7 @@ fn branch(
         (_, true) => "  ".repeat(depth - 1) + "+ ",
         (_, false) => "  ".repeat(depth - 1) + "- ",
     };
-    let facts = facts(member);
+    let facts = facts(cluster, member);
     let told = match form {
         Form::Tabulated => format!("|{}", facts.join("|")),
         Form::Plain | Form::Tags => {
@@ -83,7 +83,7 @@ fn tags(member: &pb::Member) -> String {
 }
 
 /// Lag, status, version, whether it takes writes, format of its binlog, and what else is worth a word.
-fn facts(member: &pb::Member) -> Vec<String> {
+fn facts(cluster: &pb::Cluster, member: &pb::Member) -> Vec<String> {
     let none = pb::Live::default();
     let live = member.live.as_ref().unwrap_or(&none);
     let is_replica = !live.receiver.is_empty();
@@ -96,7 +96,7 @@ fn facts(member: &pb::Member) -> Vec<String> {
     };
     // MariaDB's GTIDs cannot be switched off: only whether a replica goes by them is told.
     let can_gtid = live.gtid_on && !member.version.contains("MariaDB");
-    let gtid = match (live.by_gtid || can_gtid, errant(member)) {
+    let gtid = match (live.by_gtid || can_gtid, super::errant::of(cluster, member).as_str()) {
         (false, _) => "",
         (true, "") => "GTID",
         (true, _) => "GTID:errant",

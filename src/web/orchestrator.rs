@@ -37,7 +37,7 @@ pub async fn answer(State(inside): State<Arc<Inside>>, request: Request<Body>) -
 fn read(inside: &Inside, came: &Parts) -> Result<Asked, Failed> {
     if is_browser(&came.headers) {
         let called = came.uri.authority().map(ToString::to_string);
-        let judged = site::judge(&came.method, &came.headers, called.as_deref(), &inside.names);
+        let judged = site::admit(&came.method, &came.headers, called.as_deref(), &inside.names);
         judged.map_err(|why| Failed::new("FOREIGN_SITE", why))?;
     }
     let path = came.uri.path().trim_start_matches("/api/");

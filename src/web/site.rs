@@ -18,7 +18,7 @@ use super::{Inside, refused::Refused};
 /// Stands before every path that a browser may be made to ask for.
 pub async fn guard(State(inside): State<Arc<Inside>>, request: Request, next: Next) -> Response {
     let called = request.uri().authority().map(ToString::to_string);
-    match judge(request.method(), request.headers(), called.as_deref(), &inside.names) {
+    match admit(request.method(), request.headers(), called.as_deref(), &inside.names) {
         Ok(()) => next.run(request).await,
         Err(why) => Refused::new(StatusCode::FORBIDDEN, "FOREIGN_SITE", why).into_response(),
     }
@@ -26,7 +26,7 @@ pub async fn guard(State(inside): State<Arc<Inside>>, request: Request, next: Ne
 
 /// Whether a request may come from a browser that shows this node's own page, or from no browser. `called` is what HTTP/2 has
 /// instead of `Host`.
-pub fn judge(
+pub fn admit(
     method: &Method,
     headers: &HeaderMap,
     called: Option<&str>,
@@ -102,7 +102,7 @@ mod tests {
         for (method, headers, expected) in cases {
             let map: HeaderMap =
                 headers.iter().map(|(n, v)| (n.parse().unwrap(), v.parse().unwrap())).collect();
-            let judged = judge(&method, &map, None, &["quorate1.example".to_owned()]);
+            let judged = admit(&method, &map, None, &["quorate1.example".to_owned()]);
             match (&judged, expected) {
                 (Ok(()), Ok(())) => {}
                 (Err(why), Err(part)) if why.contains(part) => {}

@@ -40,7 +40,7 @@ async fn clusters_and_servers_are_read_as_ever() {
         ("instance/db3/3306", 200, "/MasterKey", db(2)),
         ("instance/db3/3306", 200, "/ReplicationIOThreadState", json!(2)),
         ("instance-replicas/db1/3306", 200, "/0/Key", db(2)),
-        ("all-instances", 200, "/2/ServerID", json!(3)),
+        ("all-instances", 200, "/2/ServerID", json!(4)),
         ("search?s=db4", 200, "/0/Key", db(4)),
         ("downtimed", 200, "", json!([])),
         ("problems", 200, "/0/Problems/0", json!("not_replicating")),

@@ -36,6 +36,7 @@ commands! {
     "bulk-instances" "bulk-instances" Key;
     "can-replicate-from" "can-replicate-from/{instance}/{destination}" IfTrue;
     "can-replicate-from-gtid" "can-replicate-from-gtid/{instance}/{destination}" IfTrue;
+    "change-master-credentials" "change-master-credentials/{instance}" Server;
     "check-global-recoveries" "check-global-recoveries" Text;
     "clusters" "clusters" Text;
     "clusters-alias" "clusters-info" Aliases;
@@ -44,11 +45,13 @@ commands! {
     "detach-replica-master-host" "detach-replica-master-host/{instance}" Server;
     "disable-global-recoveries" "disable-global-recoveries" Text;
     "disable-semi-sync-master" "disable-semi-sync-master/{instance}" Server;
+    "disable-semi-sync-replica" "disable-semi-sync-replica/{instance}" Server;
     "discover" "discover/{instance}" Server;
     "dominant-dc" "masters" MostCommonDatacenter;
     "downtimed" "downtimed/[cluster]" Server;
     "enable-global-recoveries" "enable-global-recoveries" Text;
     "enable-semi-sync-master" "enable-semi-sync-master/{instance}" Server;
+    "enable-semi-sync-replica" "enable-semi-sync-replica/{instance}" Server;
     "end-downtime" "end-downtime/{instance}" Key;
     "end-maintenance" "end-maintenance/{instance}" Key;
     "find" "search?s={pattern}" Server;
@@ -61,6 +64,7 @@ commands! {
     "graceful-master-takeover" "graceful-master-takeover/{cluster}/[destination]" Successor;
     "graceful-master-takeover-auto" "graceful-master-takeover-auto/{cluster}/[destination]" Successor;
     "gtid-errant-inject-empty" "gtid-errant-inject-empty/{instance}" Server;
+    "gtid-errant-reset-master" "gtid-errant-reset-master/{instance}" Server;
     "in-maintenance" "in-maintenance/{instance}" Text;
     "instance" "instance/{instance}" Server;
     "instance-status" "instance/{instance}" Field("/Problems");
