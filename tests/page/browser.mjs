@@ -47,7 +47,7 @@ export async function toil(page) {
 /** @param {import('playwright-core').Page} page @param {string} name */
 export async function picture(page, name) {
   mkdirSync(pictures, { recursive: true })
-  await page.screenshot({ path: `${pictures}${name}.png` })
+  await page.screenshot({ path: `${pictures}${name}.png`, animations: 'disabled' })
 }
 
 /**

@@ -1,7 +1,7 @@
 // A night with real nodes and real servers: what a person sees of a dying primary, and what the page does for them.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { after, before, test } from 'node:test'
+import { after, before, test as scene } from 'node:test'
 import { hindrances, launch, picture, visit } from './browser.mjs'
 
 const rig = new URL('../../target/debug/chaos', import.meta.url).pathname
@@ -42,11 +42,75 @@ after(async () => {
   there?.up.kill('SIGINT')
   await new Promise(ended => there?.up.on('exit', ended))
 })
+/** Each test goes on from where the last one ended: after a failure the others would only wait in vain. */
+let broken = false
+
+/** A test that says what the page showed where it fails. @param {string} name @param {() => Promise<void>} play */
+function test(name, play) {
+  scene(name, async context => {
+    if (broken) return context.skip('an earlier one failed')
+    await play().catch(async error => {
+      broken = true
+      const shown = await page.locator('main, dialog').last().innerText()
+      console.log(`error: ${error.message}; the page shows: ${shown}`.replace(/\s+/g, ' '))
+      throw error
+    })
+  })
+}
+
+/** Confirms the open question, again where that was refused: nodes that share two cores with a browser elect now and then. @param {string} name */
+async function confirm(name) {
+  const dialog = page.getByRole('dialog')
+  for (let tries = 0; tries < 5; tries++) {
+    await dialog.getByRole('button', { name }).or(dialog.getByRole('button', { name: 'Ask again' })).click()
+    await page.locator('body:not(:has(dialog[open])), dialog .refusal').first().waitFor()
+    if (!await dialog.isVisible()) return
+  }
+  assert.fail(await dialog.innerText())
+}
+
+test('a cluster is forgotten, and found again by one of its replicas', async () => {
+  await page.locator('.cluster').waitFor()
+  await type(`forget ${there.servers[0].address}`)
+  await confirm('Forget it')
+  await page.locator('.cluster').waitFor({ state: 'detached' })
+  await page.getByRole('button', { name: 'Add a cluster' }).click()
+  await page.getByRole('dialog').getByLabel('Server').fill(there.servers[2].address)
+  await page.getByLabel('Name of the cluster').fill('orders')
+  await page.getByText('4 servers found').waitFor()
+  await picture(page, 'discover')
+  await confirm('Add it')
+  await page.getByRole('heading', { name: 'orders', exact: true }).waitFor()
+  await page.getByRole('link', { name: 'Clusters' }).click()
+})
+
+/**
+ * Opens the view of a row; once more, where a card came or went above it under the pointer.
+ * @param {import('playwright-core').Locator} row @param {string} heading
+ */
+async function open(row, heading) {
+  const from = page.url()
+  for (let tries = 0; tries < 5; tries++) {
+    await row.click()
+    if (await page.getByRole('heading', { name: heading, exact: true }).waitFor({ timeout: 10_000 }).then(() => true, () => false)) return
+    console.log(`a click on ${heading} led to ${page.url()}`)
+    await page.goto(from)
+  }
+  assert.fail(`${heading} does not open`)
+}
+
+/** Into the palette. @param {string} words */
+async function type(words) {
+  await page.keyboard.press('/')
+  const command = page.getByRole('combobox', { name: 'Cluster or command' })
+  await command.pressSequentially(words)
+  await command.press('Enter')
+}
 
 test('all is well, and the tree shows who replicates from whom', async () => {
   await page.getByRole('heading', { name: 'All is well' }).waitFor()
   await picture(page, 'clusters')
-  await page.locator('.cluster').click()
+  await open(page.locator('.cluster'), 'orders')
   await page.getByRole('treeitem', { name: there.servers[0].address }).and(page.locator('.primary')).waitFor()
   assert.equal(await page.getByRole('treeitem').count(), there.servers.length)
   assert.deepEqual(await hindrances(page), [])
@@ -83,7 +147,7 @@ test('a replica is dragged below another one, and never below its own', async ()
   await drag(lower, upper)
   await dialog.getByText(`replicate from ${upper}`).waitFor()
   await picture(page, 'moving')
-  await dialog.getByRole('button', { name: 'Move' }).click()
+  await confirm('Move')
   await page.getByRole('treeitem', { name: lower }).and(page.locator('[aria-level="3"]')).waitFor()
   // Until then the servers are held, which is another refusal.
   await page.getByRole('status').getByText('Done: move').waitFor()
@@ -97,7 +161,10 @@ test('a replica is dragged below another one, and never below its own', async ()
 async function drag(server, onto) {
   for (let tries = 0; tries < 5; tries++) {
     await dragOnce(server, onto)
-    if (await page.getByRole('dialog').waitFor({ timeout: 3000 }).then(() => true, () => false)) return
+    const dialog = page.getByRole('dialog')
+    if (!await dialog.waitFor({ timeout: 10_000 }).then(() => true, () => false)) continue
+    if (await dialog.getByRole('heading', { name: `Move ${server}` }).isVisible() && await dialog.getByRole('combobox').inputValue() === onto) return
+    await dialog.getByRole('button', { name: 'Leave it' }).click()
   }
   assert.fail(`${server} cannot be dropped onto ${onto}`)
 }
@@ -122,12 +189,12 @@ async function dragOnce(server, onto) {
 
 test('a switchover shows its plan, and happens once it is confirmed', async () => {
   const next = there.servers[1].address
-  await page.getByRole('treeitem', { name: next }).click()
+  await open(page.getByRole('treeitem', { name: next }), next)
   await page.getByRole('button', { name: 'Make it the primary' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByText('Steps').waitFor()
   await picture(page, 'plan')
-  await dialog.getByRole('button', { name: 'Switch over' }).click()
+  await confirm('Switch over')
   await page.getByRole('heading', { name: `${next} took over` }).waitFor()
   await page.getByRole('link', { name: '←' }).click()
   await page.getByRole('treeitem', { name: next }).and(page.locator('.primary')).waitFor()
@@ -142,14 +209,14 @@ async function primary() {
 test('a primary is taken out for work: another one takes over first; then it comes back', async () => {
   const { address } = await primary()
   const dialog = page.getByRole('dialog')
-  await page.getByRole('treeitem', { name: address }).click()
+  await open(page.getByRole('treeitem', { name: address }), address)
   await page.getByRole('button', { name: 'Take it out' }).click()
   await dialog.getByLabel('Why').fill('a new disk')
   await dialog.getByText('Steps').waitFor()
   await picture(page, 'drain')
-  await dialog.getByRole('button', { name: 'Take it out' }).click()
+  await confirm('Take it out')
   await page.getByRole('button', { name: 'Take it back' }).click()
-  await dialog.getByRole('button', { name: 'Take it back' }).click()
+  await confirm('Take it back')
   await page.getByRole('button', { name: 'Take it out' }).waitFor()
   await dialog.waitFor({ state: 'hidden' })
   await page.getByRole('link', { name: '←' }).click()
@@ -168,19 +235,15 @@ test('a primary dies: it is seen, repaired and acknowledged', async () => {
   assert.deepEqual(await hindrances(page), [])
   await page.getByRole('button', { name: 'Acknowledge' }).click()
   await page.getByLabel('What was it?').fill('<b>killed</b> by a test')
-  await page.getByRole('dialog').getByRole('button', { name: 'Acknowledge' }).click()
+  await confirm('Acknowledge')
   await page.getByText('<b>killed</b> by a test').first().waitFor()
 })
 
 test('a verb that is typed does what the mouse does', async () => {
   const dialog = page.getByRole('dialog')
-  await dialog.waitFor({ state: 'hidden' })
-  await page.keyboard.press('/')
-  const command = page.getByRole('combobox', { name: 'Cluster or command' })
-  await command.pressSequentially(`downtime ${there.servers[3].address}`)
-  await command.press('Enter')
+  await type(`downtime ${there.servers[3].address}`)
   await dialog.getByLabel('Why').fill('a new disk')
-  await dialog.getByRole('button', { name: 'Begin downtime' }).click()
+  await confirm('Begin downtime')
   await page.getByText('a new disk').first().waitFor({ state: 'attached' })
 })
 

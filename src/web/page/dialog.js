@@ -60,6 +60,9 @@ function send({ call, body }, values, more) {
 const refuses = ({ error, answer }) =>
   !!error || answer?.plan?.blocked_by.length > 0 || answer?.blocked_by?.length > 0 || (answer?.parts?.every(refuses) ?? false)
 
+/** Whether nobody knows what became of a call. @param {unknown} error */
+const isUnknown = error => error instanceof Unreachable || (error instanceof Refusal && error.status === 504)
+
 export function Dialog() {
   const operation = asked.use()
   return html`${operation && html`<${Question} key=${operation} operation=${operation} />`}<${Told} />`
@@ -82,6 +85,7 @@ function Question({ operation }) {
   const [by, setBy] = useState(signature.get)
   const [tried, setTried] = useState(/** @type {{ answer?: any, error?: Error }} */ ({}))
   const [doing, say] = useState('')
+  const [refused, setRefused] = useState(/** @type {Error | undefined} */ (undefined))
   const lacks = missing(operation, values)
   const state = JSON.stringify(values)
 
@@ -102,10 +106,10 @@ function Question({ operation }) {
       over = true
       clearTimeout(timer)
     }
-  }, [state])
+  }, [state, refused])
 
   const ready = !doing && !lacks && (operation.unchecked || tried.answer) && !refuses(tried)
-  const unknown = tried.error instanceof Unreachable || (tried.error instanceof Refusal && tried.error.status === 504)
+  const unknown = isUnknown(tried.error)
 
   /** @param {Event} event */
   async function confirm(event) {
@@ -122,9 +126,12 @@ function Question({ operation }) {
       if (next) go(next)
     } catch (error) {
       if (error instanceof Unreachable) lost()
-      // Only what may have happened is asked for again under the same name.
-      else if (!(error instanceof Refusal && error.status === 504)) id.current = requestId()
-      setTried({ error: /** @type {Error} */ (error) })
+      // Only what may have happened is asked for again under the same name. What was refused is looked at anew: it may pass.
+      if (isUnknown(error)) setTried({ error: /** @type {Error} */ (error) })
+      else {
+        id.current = requestId()
+        setRefused(/** @type {Error} */ (error))
+      }
       say('')
     }
   }
@@ -136,6 +143,7 @@ function Question({ operation }) {
       ${operation.fields.map((field, index) => html`<${Input} field=${field} value=${values[field.name]} first=${index === 0}
         set=${(/** @type {any} */ value) => setValues(now => ({ ...now, [field.name]: value }))} />`)}
       <div class="answer" aria-live="polite">
+        ${refused && !doing && !tried.error && html`<p class="refusal"><strong>Not done:</strong> ${refused.message}</p>`}
         ${lacks || doing ? html`<p class="quiet">${lacks || doing}</p>`
           : unknown ? html`<p class="refusal"><strong>Nobody knows whether it was done.</strong> Asking again is safe: it is not done twice.</p>`
           : tried.error ? html`<${Why} error=${tried.error} />`

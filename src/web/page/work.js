@@ -111,7 +111,7 @@ const each = (whom, looks, does) => ({
       }
     }
     if (refused.length && !done.length) throw refused[0]
-    return { text: [done.join(', '), ...refused.map(error => `not done: ${/** @type {Error} */ (error).message}`)].join('; ') }
+    return { text: [`${does === drain ? 'took out' : 'took back'} ${done.join(', ')}`, ...refused.map(error => `not done: ${/** @type {Error} */ (error).message}`)].join('; ') }
   },
 })
 
