@@ -107,7 +107,9 @@ impl World {
         let fresh = ServerSpec::ordinary(spec.flavor, number);
         match guise {
             Guise::Restored => {
-                (spec.server_id, spec.uuid, spec.uid) = (old.server_id, fresh.uuid, fresh.uid);
+                // With the member's data and its `server_id`, a MariaDB server at its address is that member (docs/failover.md).
+                let server_id = if spec.flavor == Flavor::MySql { old.server_id } else { number };
+                (spec.server_id, spec.uuid, spec.uid) = (server_id, fresh.uuid, fresh.uid);
             }
             Guise::Empty => (spec.server_id, spec.uuid, spec.uid) = (number, fresh.uuid, fresh.uid),
             Guise::Twin => {}

@@ -104,7 +104,7 @@ fn start(
         Wish::Drain(server) => Ask::Drain { servers: vec![who(server)] },
         Wish::Return(server) => Ask::Return { servers: vec![who(server)] },
     };
-    let fleet = Fleet::new(cluster, facts);
+    let fleet = Fleet::new(cluster, facts).as_they_say();
     let (edges, words) = arrange::ask::edges(state, &fleet, &ask)?;
     let plan = arrange::plan(&fleet, &edges)?;
     let drained = match ask {

@@ -67,6 +67,9 @@ impl Check for Converges {
         if idle && !waits && !unnoticed(world, primary) && !has_too_few_ackers(world, primary) {
             return Err(format!("the primary, server {}, has acknowledged nothing lately", primary.0));
         }
+        if waits_for_a_slow_source(world) {
+            return Ok(());
+        }
         operations_ended(world)?;
         repointed_follow(world, primary)
     }
@@ -183,6 +186,24 @@ fn others_are_read_only(world: &World, primary: ServerNo) -> Result<(), String> 
     }
     Ok(())
 }
+
+/// A move waits a minute for a source that applies slower than clients write, and each new leader waits anew.
+fn waits_for_a_slow_source(world: &World) -> bool {
+    let state = &world.group.state;
+    let is_slow = |member: &&Member| {
+        let server = world.server_at(&member.address).map(|no| world.fleet.server(no));
+        server
+            .is_some_and(|server| server.channels.iter().any(|c| c.applier_running && c.relay.len() > BEHIND))
+    };
+    let open = || state.operations.values().filter(|operation| !operation.course.ended());
+    let mut slow = state.clusters.values().flat_map(|cluster| cluster.members.values()).filter(is_slow);
+    slow.any(|Member { server, .. }| {
+        open().any(|o| o.through.contains(server) || o.stages.iter().flatten().any(|job| job.touches(server)))
+    })
+}
+
+/// Transactions that a server has left to apply, from which on it counts as slow.
+const BEHIND: usize = 20;
 
 /// What was begun is done or undone.
 fn operations_ended(world: &World) -> Result<(), String> {

@@ -46,10 +46,13 @@ impl World {
                 Some(entry) if self.overlaid(node, at, &entry) => by_snapshot = true,
                 Some(entry) => self.note_applied(node, at, entry),
                 None if at < self.group.next_index() => by_snapshot = true,
-                None => self.broken(
-                    "state machine safety",
-                    format!("node {node} has applied index {at}, which nobody has seen"),
-                ),
+                None => match self.entry_of_majority(node, at) {
+                    Some(entry) => self.note_applied(node, at, entry),
+                    None => self.broken(
+                        "state machine safety",
+                        format!("node {node} has applied index {at}, which nobody has seen"),
+                    ),
+                },
             }
         }
         // After a restart it begins with its own.
@@ -93,6 +96,17 @@ impl World {
         let other = self.group.entry(index).is_some_and(|known| **known != *entry);
         let head = self.nodes.get(&node).and_then(|entry| entry.home.platter.get(Tree::Snap, HEAD));
         other && in_snapshot(head) >= Some(index)
+    }
+
+    /// A leader whose own disk is slow or full applies from memory what a majority holds without it.
+    fn entry_of_majority(&self, node: u64, index: u64) -> Option<Entry> {
+        let voters = &self.group.state.voters;
+        let held: Vec<Entry> =
+            voters.keys().filter(|id| **id != node).filter_map(|id| self.entry_on_disk(*id, index)).collect();
+        let is_of_most =
+            |entry: &Entry| held.iter().filter(|other| *other == entry).count() > voters.len() / 2;
+        let at = held.iter().position(is_of_most)?;
+        held.into_iter().nth(at)
     }
 
     fn entry_on_disk(&self, node: u64, index: u64) -> Option<Entry> {
