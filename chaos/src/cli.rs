@@ -185,7 +185,7 @@ fn dispatch(verb: Verb) -> Result<u8> {
             for scenario in Scenario::all() {
                 let needs = if scenario.needs.namespaces { " (needs namespaces)" } else { "" };
                 let ends: Vec<String> = scenario.ends.iter().map(|end| format!("{end:?}")).collect();
-                println!("{:<27}{}; ends {}{needs}", scenario.name, scenario.about, ends.join(" or "));
+                println!("{:<29} {}; ends {}{needs}", scenario.name, scenario.about, ends.join(" or "));
             }
             Ok(0)
         }

@@ -67,14 +67,14 @@ impl Client {
         });
         let mut tasks = JoinSet::new();
         for server in &topology.servers {
-            tasks.spawn(quick(shared.clone(), server.clone()));
+            tasks.spawn(quick(shared.clone(), server.clone(), topology.paced(QUICK)));
         }
         if depth == Depth::Full {
             for roamer in 0..ROAMERS {
-                tasks.spawn(roam(shared.clone(), topology.servers.clone(), roamer));
+                tasks.spawn(roam(shared.clone(), topology.servers.clone(), roamer, topology.paced(ROAMING)));
             }
             for server in &topology.servers {
-                tasks.spawn(insist(shared.clone(), server.clone()));
+                tasks.spawn(insist(shared.clone(), server.clone(), topology.paced(STUBBORN)));
             }
         }
         Client { shared, tasks }
@@ -142,12 +142,12 @@ impl Shared {
     }
 }
 
-async fn quick(shared: Arc<Shared>, server: Arc<Server>) {
+async fn quick(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
     let me = server.number;
     let mut db = server.app(PATIENCE);
     // Logged in before anything is measured, as an application's pool would be.
     let _ = db.exec("SELECT 1").await;
-    let mut ticks = ticks(QUICK);
+    let mut ticks = ticks(every);
     while !shared.is(&shared.stop) {
         ticks.tick().await;
         let current = shared.current.load(Ordering::Relaxed);
@@ -160,10 +160,10 @@ async fn quick(shared: Arc<Shared>, server: Arc<Server>) {
     }
 }
 
-async fn roam(shared: Arc<Shared>, servers: Vec<Arc<Server>>, start: usize) {
+async fn roam(shared: Arc<Shared>, servers: Vec<Arc<Server>>, start: usize, every: Duration) {
     let mut sessions: Vec<_> = servers.iter().map(|server| server.app(PATIENCE)).collect();
     let mut at = start % servers.len();
-    let mut ticks = ticks(ROAMING);
+    let mut ticks = ticks(every);
     while !shared.is(&shared.stop) {
         ticks.tick().await;
         if !shared.is(&shared.resting) && !shared.write(servers[at].number, &mut sessions[at]).await {
@@ -172,9 +172,9 @@ async fn roam(shared: Arc<Shared>, servers: Vec<Arc<Server>>, start: usize) {
     }
 }
 
-async fn insist(shared: Arc<Shared>, server: Arc<Server>) {
+async fn insist(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
     let mut db = server.app(PATIENCE);
-    let mut ticks = ticks(STUBBORN);
+    let mut ticks = ticks(every);
     while !shared.is(&shared.stop) {
         ticks.tick().await;
         if !shared.is(&shared.resting) {

@@ -6,6 +6,7 @@
 mod access;
 mod backups;
 mod beside_sql;
+mod chores;
 mod clocks;
 mod disks;
 mod frozen;
@@ -36,6 +37,7 @@ mod sinks;
 mod steps;
 mod undisturbed;
 mod upgrade;
+mod without_gtid;
 
 pub use steps::{STEPS, needs_semi_sync};
 
@@ -78,6 +80,8 @@ const FILES: &[&[Scenario]] = &[
     moving::ALL,
     beside_sql::ALL,
     mending::ALL,
+    without_gtid::ALL,
+    chores::ALL,
 ];
 
 /// A named story with a fault in it. Unless told otherwise it varies nothing, needs nothing but servers and nodes, plays

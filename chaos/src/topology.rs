@@ -68,6 +68,12 @@ pub struct Topology {
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 impl Topology {
+    /// A pause that is made for four servers, for these: each write is applied by all, on the same cores. At one pace for any number,
+    /// twenty fall behind without end on a slow machine.
+    pub fn paced(&self, pause: Duration) -> Duration {
+        pause * self.servers.len().div_ceil(4) as u32
+    }
+
     /// Starts servers and replication; returns when every replica's threads run and the roles are set.
     pub async fn start(
         run: &RunDir,

@@ -42,7 +42,7 @@ impl Watch {
         let changes = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
         for server in &topology.servers {
-            tasks.spawn(look(server.clone(), changes.clone(), depth));
+            tasks.spawn(look(server.clone(), changes.clone(), depth, topology.paced(EVERY)));
         }
         Watch { changes, _tasks: tasks }
     }
@@ -76,10 +76,10 @@ impl Watch {
     }
 }
 
-async fn look(server: Arc<Server>, changes: Arc<Mutex<Vec<Change>>>, depth: Depth) {
+async fn look(server: Arc<Server>, changes: Arc<Mutex<Vec<Change>>>, depth: Depth, every: Duration) {
     let query = server.flavor().is_read_only();
     let mut db = server.root(Duration::from_millis(250));
-    let mut ticks = interval(EVERY);
+    let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut last = None;
     loop {

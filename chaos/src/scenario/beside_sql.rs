@@ -21,8 +21,9 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 .losing_nothing()
 .on(tall)];
 
-/// Each way is gone so often by each.
-const ROUNDS: usize = 4;
+/// Each is timed so often.
+const ROUNDS: usize = 6;
+const REST: Duration = Duration::from_millis(1_500);
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Whom each server replicates from, by their numbers.
@@ -30,36 +31,42 @@ type Edges = Vec<(usize, usize)>;
 
 async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
     can_move(stage).await?;
+    // Bare SQL waits for nobody: MariaDB would refuse a replica that is ahead of its new source.
+    stage.client().rest(true);
     stage.mark_fault();
     stage.fault_is_in_place();
     let numbers = stage.topology.others(stage.primary).into_iter().map(|server| server.number);
     let first: Edges = numbers.map(|n| (n, stage.topology.first_source(n).number)).collect();
     let other = tree(stage);
-    let (mut arranged, mut bare) = (Vec::new(), Vec::new());
-    for round in 0..ROUNDS {
-        // Who goes first has another machine: they take turns, and each goes both ways.
-        for (edges, is_ours) in [(&other, round % 2 == 0), (&first, round % 2 == 1)] {
-            let began = Instant::now();
-            if is_ours {
-                arrange(stage, edges).await?
-            } else {
-                by_hand(stage, edges).await?
+    let mut took = [const { Vec::new() }; 3];
+    // Three take turns on two ways: so each goes both.
+    for (turn, edges) in [&other, &first].into_iter().cycle().take(3 * ROUNDS).enumerate() {
+        // What the nodes do about the last one is no part of this one's time.
+        tokio::time::sleep(REST).await;
+        let began = Instant::now();
+        match turn % 3 {
+            0 => arrange(stage, edges).await?,
+            1 => by_hand(stage, edges).await?,
+            _ => {
+                for edge in edges {
+                    by_hand(stage, &[*edge]).await?;
+                }
             }
-            for (server, source) in edges {
-                let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
-                stage.topology.wait_follows(&server, &source, WITHIN).await?;
-            }
-            if is_ours { &mut arranged } else { &mut bare }.push(began.elapsed());
         }
+        for (server, source) in edges {
+            let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
+            stage.topology.wait_follows(&server, &source, WITHIN).await?;
+        }
+        took[turn % 3].push(began.elapsed());
     }
-    arranged.sort();
-    bare.sort();
-    let (ours, floor) = (arranged[ROUNDS / 2], bare[ROUNDS / 2]);
-    let ratio = ours.as_secs_f64() / floor.as_secs_f64();
+    let [ours, at_once, in_turn] = took.map(|mut times| {
+        times.sort();
+        millis(times[ROUNDS / 2])
+    });
     stage.record.notes.push(format!(
-        "arrange {} ms, bare SQL {} ms: {ratio:.2} times",
-        millis(ours),
-        millis(floor)
+        "arrange {ours:.0} ms; bare SQL all at once {at_once:.0} ms ({:.2} times), one after the other {in_turn:.0} ms ({:.2})",
+        ours / at_once,
+        ours / in_turn
     ));
     nobody_is_errant(stage).await?;
     stage.await_nothing(Duration::from_secs(1)).await
@@ -73,7 +80,7 @@ async fn arrange(stage: &Stage<'_>, edges: &Edges) -> Result<()> {
 }
 
 /// As a script would that checks nothing: all at once.
-async fn by_hand(stage: &Stage<'_>, edges: &Edges) -> Result<()> {
+async fn by_hand(stage: &Stage<'_>, edges: &[(usize, usize)]) -> Result<()> {
     let mut tasks = tokio::task::JoinSet::new();
     for (server, source) in edges {
         let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));

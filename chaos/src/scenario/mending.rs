@@ -55,18 +55,10 @@ pub const ALL: &[Scenario] = &[
     )
     .losing_nothing()
     .on(|shape| (shape.replicas, shape.below_first) = (3, 2)),
-    Scenario::new(
-        "pseudo-gtid",
-        "Replicas by file and position are moved to another source while a client writes, by marks in the binlogs",
-        |stage| Box::pin(by_marks(stage)),
-    )
-    .ends(&[Outcome::Nothing])
-    .losing_nothing()
-    .on(|shape| (shape.replicas, shape.below_first) = (2, 2)),
 ];
 
 /// Repairs must be over within this; tests assert facts, not durations.
-const OVER_WITHIN: Duration = Duration::from_secs(60);
+pub const OVER_WITHIN: Duration = Duration::from_secs(60);
 
 /// Only server 2 acknowledges.
 async fn one_acker(stage: &mut Stage<'_>) -> Result<()> {
@@ -127,7 +119,7 @@ async fn dead_co_primary(stage: &mut Stage<'_>) -> Result<()> {
     nobody_is_errant(stage).await
 }
 
-async fn set(stage: &Stage<'_>, policy: &str) -> Result<()> {
+pub async fn set(stage: &Stage<'_>, policy: &str) -> Result<()> {
     stage.group.change(&["policy", "set", policy]).await.map(drop)
 }
 
@@ -173,8 +165,14 @@ async fn two_steps(stage: &mut Stage<'_>) -> Result<()> {
 
 async fn other_region(stage: &mut Stage<'_>) -> Result<()> {
     can_move(stage).await?;
-    place(stage, |number| if number == 1 { "dc1" } else { "dc2" }).await?;
-    set(stage, r#"regions={"dc1": "eu", "dc2": "us"}"#).await?;
+    let is_primary = format!("@@server_id={}", stage.primary().server_id());
+    set(stage, &format!("datacenter_query=SELECT IF({is_primary},'dc1','dc2'), IF({is_primary},'eu','us')"))
+        .await?;
+    wait::every(Duration::from_millis(100), "the servers to say where they stand", OVER_WITHIN, async || {
+        let cluster = stage.group.json(&["topology", &stage.primary().address()]).await.ok()?;
+        (cluster["tree"][0]["region"] == "eu").then_some(())
+    })
+    .await?;
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
@@ -242,76 +240,4 @@ async fn evacuated(stage: &mut Stage<'_>) -> Result<()> {
         stage.topology.wait_follows(&replica, &stage.topology.server(2), OVER_WITHIN).await?;
     }
     nobody_is_errant(stage).await
-}
-
-/// All servers go on without GTIDs, as far as their flavour can.
-async fn without_gtid(stage: &mut Stage<'_>) -> Result<()> {
-    let flavor = stage.topology.flavor;
-    for server in stage.topology.servers.iter().skip(1) {
-        let statements: &[&str] = match flavor {
-            Flavor::Mysql => {
-                &["STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION=0", "START REPLICA"]
-            }
-            Flavor::Mariadb => &["STOP SLAVE", "CHANGE MASTER TO MASTER_USE_GTID=no", "START SLAVE"],
-        };
-        server.admin(statements).await?;
-    }
-    if flavor == Flavor::Mysql {
-        for mode in ["ON_PERMISSIVE", "OFF_PERMISSIVE", "OFF"] {
-            // What has a GTID still must have gone through everywhere.
-            for replica in stage.topology.servers.iter().skip(1) {
-                holds_all(stage, replica).await?;
-            }
-            for server in &stage.topology.servers {
-                server.admin(&[&format!("SET GLOBAL gtid_mode={mode}")]).await?;
-            }
-        }
-    }
-    Ok(())
-}
-
-async fn by_marks(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
-    without_gtid(stage).await?;
-    stage.mark_fault();
-    stage.fault_is_in_place();
-    let moved = [4, 5].map(|number| stage.topology.server(number));
-    let (first, other, primary) = (stage.topology.server(2), stage.topology.server(3), stage.primary());
-    let far = ["move", &moved[0].address(), "--below", &other.address()];
-    let (code, said) = stage.group.verb(&far).await?;
-    if code == 0 || !said.contains("binlog_marks_ms") {
-        bail!("it was moved to a cousin without any mark: {said}");
-    }
-    set(stage, "binlog_marks_ms=500").await?;
-    // To a cousin, both at once; one up; and below its former source again.
-    for (servers, source) in [(&moved[..], &other), (&moved[..1], &primary), (&moved[..1], &first)] {
-        let names: Vec<String> = servers.iter().map(|server| server.address()).collect();
-        let (target, mut words) = (source.address(), vec!["move"]);
-        words.extend(names.iter().map(String::as_str));
-        words.extend(["--below", target.as_str()]);
-        wait::every(Duration::from_millis(300), "the move, once there are marks", OVER_WITHIN, async || {
-            let (code, _) = stage.group.verb(&words).await.ok()?;
-            (code == 0).then_some(())
-        })
-        .await?;
-        for server in servers {
-            stage.topology.wait_follows(server, source, OVER_WITHIN).await?;
-            holds_all(stage, server).await?;
-        }
-    }
-    stage.await_nothing(Duration::from_secs(1)).await
-}
-
-/// Whether a replica has each row up to the newest that the primary has now.
-async fn holds_all(stage: &Stage<'_>, replica: &crate::server::Server) -> Result<()> {
-    let mut from = stage.primary().root(Duration::from_secs(5));
-    let newest = from.value("SELECT MAX(id) FROM app.writes").await?.unwrap_or_default();
-    let count = format!("SELECT COUNT(*) FROM app.writes WHERE id<={newest}");
-    let mut there = replica.root(Duration::from_secs(5));
-    wait::every(Duration::from_millis(50), &format!("{replica} to hold all rows"), OVER_WITHIN, async || {
-        // Counted anew on both: a lower number may be committed after a higher one.
-        let (held, all) = (there.value(&count).await.ok()?, from.value(&count).await.ok()?);
-        (held == all).then_some(())
-    })
-    .await
 }
