@@ -215,6 +215,8 @@ pub struct Machine {
     fence_ends: BTreeMap<u64, StepEnd>,
     /// What may still happen to the old primary.
     fences: Fences,
+    /// When it is fenced once more, where the opening takes so long.
+    fence_again_ms: u64,
     decision: Option<Decision>,
     /// The next candidate, while the decision on it is being committed, and why the present one is passed over.
     next: Option<(Decision, String)>,
@@ -279,6 +281,7 @@ impl Machine {
             sets: Sets::default(),
             fence_ends: BTreeMap::new(),
             fences: Fences::default(),
+            fence_again_ms: 0,
             decision,
             next: None,
             drain_again_ms: None,

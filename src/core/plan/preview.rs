@@ -138,7 +138,7 @@ pub fn stages(
     let acker = decision.semi_sync_acks.map(|_| true);
     let steps = |sibling: &Revoked| {
         // A source that would wait for acknowledgements as a replica applies nothing.
-        let closes = acker.is_some() && sibling.target.server == old.server;
+        let closes = wish.semi_sync.is_some() && sibling.target.server == old.server;
         let close = closes.then(|| step(&sibling.target, Action::DisableSemiSyncSource));
         close.into_iter().chain([step(&sibling.target, point(acker, sibling))]).collect::<Vec<_>>()
     };

@@ -4,9 +4,12 @@
 
 use super::applied::is_applied;
 use crate::{
-    core::structure::{
-        Target,
-        orders::{Cause, StandingOrder},
+    core::{
+        replicated::Recovery,
+        structure::{
+            Target,
+            orders::{Cause, StandingOrder},
+        },
     },
     mistake::{Mistake, planted},
     model::{
@@ -75,6 +78,13 @@ pub fn compare(
         return Return::Contained { gtid_slave_pos: position };
     }
     Return::Errant { errant, why: known(order, left_behind, returned).into() }
+}
+
+/// Whether a recovery could not point some replica away from its `old` primary, if only at first.
+pub fn missed_a_replica(recovery: &Recovery, old: &Target) -> bool {
+    let mut pointed = recovery.steps.iter().filter(|step| step.step == "point");
+    recovery.left_behind.iter().any(|(server, _)| *server != old.server)
+        || pointed.any(|step| !step.outcome.starts_with("done"))
 }
 
 /// What the primary has purged and this server never had. One that follows it already asks for nothing of that.
@@ -211,6 +221,23 @@ mod tests {
 
     /// Found by the simulation (seed 2157318): one that was left behind was started anew, followed the frozen old primary, and
     /// acknowledged a row when that one thawed; the record said that nothing had been.
+    #[test]
+    fn a_replica_that_was_pointed_at_the_second_attempt_was_missed() {
+        let mut recovery = samples::recovery(Flavor::MySql);
+        for (outcome, missed) in [("done", false), ("refused: no session", true), ("done", true)] {
+            let (step, server, outcome) = ("point".into(), "db3:3306".into(), outcome.into());
+            recovery.steps.push(crate::core::replicated::StepRecord {
+                step,
+                server,
+                outcome,
+                node: 1,
+                at_ms: 0,
+                took_ms: 0,
+            });
+            assert_eq!(missed_a_replica(&recovery, &recovery.old_primary), missed);
+        }
+    }
+
     #[test]
     fn beside_a_replica_that_was_left_behind_no_tail_is_called_never_acknowledged() {
         for now in [Some(true), Some(false), None] {

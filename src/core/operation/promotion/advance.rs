@@ -239,7 +239,9 @@ impl Machine {
             Stage::Revoke => self.maybe_decide(context),
             Stage::Drain => self.drain_again(context),
             Stage::Ackers => self.ackers_settled(context),
-            Stage::Commit | Stage::Writable | Stage::Verify => self.try_again(context),
+            Stage::Commit | Stage::Writable | Stage::Verify => {
+                self.fence_again(context).into_iter().chain(self.try_again(context)).collect()
+            }
             Stage::Undo => self.maybe_finish_undo(context),
             _ => Vec::new(),
         }

@@ -65,6 +65,11 @@ impl Fences {
         self.late |= matches!(end, StepEnd::Unknown { .. });
     }
 
+    /// Whether some node's attempt has not ended.
+    pub(super) fn are_under_way(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     /// Whether the old primary may be fenced, or may yet be.
     pub(super) fn may_still_land(&self) -> bool {
         self.doubt || !self.pending.is_empty()

@@ -24,6 +24,8 @@ const TRIES: u32 = 5;
 const AGAIN_MS: u64 = 50;
 /// Pause before one that is alone is opened anew.
 const ANEW_MS: u64 = 1_000;
+/// Between two fences of an old primary that stays away while the opening drags on.
+const FENCE_AGAIN_MS: u64 = 250;
 /// Bound of detaching the candidate: forgetting a source deletes its relay log.
 const DETACH_MS: u64 = QUICK_MS + 5_000;
 /// How long running statements may hold up the closing of a candidate, seconds.
@@ -35,6 +37,7 @@ impl Machine {
     pub(super) fn start_commit(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Commit, context.now_ms);
         self.tries = 0;
+        self.fence_again_ms = context.now_ms + FENCE_AGAIN_MS;
         self.touched.insert(self.decided().candidate.server);
         let mut effects = Vec::new();
         if !self.intent_committed {
@@ -121,6 +124,17 @@ impl Machine {
     }
 
     // ---- What to do where that fails.
+
+    /// No standing order guards the old primary before the publication. Were it to come back meanwhile, an acker that was started
+    /// anew would acknowledge its writes, and they would be lost (P6).
+    pub(super) fn fence_again(&mut self, context: &Context<'_>) -> Option<Effect> {
+        let is_promised = self.recovery.semi_sync.is_some() && !self.is_switchover();
+        let is_seen_to = self.fences.are_under_way() || self.fence_ends.values().any(StepEnd::is_done);
+        (is_promised && !is_seen_to && context.now_ms >= self.fence_again_ms).then(|| {
+            self.fence_again_ms = context.now_ms + FENCE_AGAIN_MS;
+            self.fence_everywhere(context)
+        })
+    }
 
     /// One try failed: the next one, or the candidate is closed again.
     fn failed_try(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {

@@ -80,9 +80,7 @@ impl Machine {
         let revoked: Vec<Revoked> = self.usable(self.recovery.revoked.clone());
         let mut effects = Vec::new();
         if !planted(Mistake::FenceAfterPromote) {
-            let step = Step { target: self.recovery.old_primary.clone(), action: Action::Fence };
-            effects.push(Effect::FenceEverywhere { step, deadline_ms: self.policy.revoke_deadline_ms });
-            context.fencers.iter().for_each(|node| self.fences.asked(*node));
+            effects.push(self.fence_everywhere(context));
         }
         for Revoked { target, channel } in revoked {
             self.touched.insert(target.server.clone());
@@ -91,6 +89,12 @@ impl Machine {
         }
         effects.extend(self.maybe_decide(context));
         effects
+    }
+
+    pub(super) fn fence_everywhere(&mut self, context: &Context<'_>) -> Effect {
+        context.fencers.iter().for_each(|node| self.fences.asked(*node));
+        let step = Step { target: self.recovery.old_primary.clone(), action: Action::Fence };
+        Effect::FenceEverywhere { step, deadline_ms: self.policy.revoke_deadline_ms }
     }
 
     /// Servers on which a predecessor's session may live on are no candidates and are not touched.
@@ -294,7 +298,7 @@ impl Machine {
         let done: BTreeSet<ServerId> = self.repointed.clone();
         let mut effects = Vec::new();
         for sibling in decision.siblings.iter().filter(|s| !done.contains(&s.target.server)) {
-            if decision.semi_sync_acks.is_some() && self.was_source(&sibling.target.server) {
+            if self.recovery.semi_sync.is_some() && self.was_source(&sibling.target.server) {
                 let action = Action::DisableSemiSyncSource;
                 effects.push(self.run(Purpose::Repoint, sibling.target.clone(), action, QUICK_MS));
                 continue;

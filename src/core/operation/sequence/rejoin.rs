@@ -100,9 +100,9 @@ impl Rejoin {
 
     fn decide(&self, state: &State, returned: &ServerFacts, primary: &ServerFacts) -> (At, Turn) {
         // Of a record that is gone nothing is known.
-        let left_behind = state.recoveries.get(&self.order.recovery).is_none_or(|recovery| {
-            recovery.left_behind.iter().any(|(server, _)| *server != self.order.target.server)
-        });
+        let recovery = state.recoveries.get(&self.order.recovery);
+        let left_behind =
+            recovery.is_none_or(|recovery| rejoin::missed_a_replica(recovery, &self.order.target));
         match rejoin::compare(&self.order, left_behind, returned, primary) {
             Return::Errant { errant, why } => self.set_aside(errant.to_string(), why),
             Return::Lost { why } | Return::Purged { why } => self.set_aside(String::new(), why),

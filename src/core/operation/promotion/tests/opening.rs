@@ -220,3 +220,23 @@ fn a_source_that_cannot_be_forgotten_yet_holds_no_opening_off() {
     assert!(recovery.reason.contains("forgotten as soon as"), "{}", recovery.reason);
     assert!(world.last("detach db2") > world.position("publish"), "it is tried again: {:?}", world.trace);
 }
+
+#[test]
+fn while_an_opening_hangs_the_old_primary_is_fenced_until_that_is_done() {
+    for hangs in ["detach", "make_writable", "verify_write"] {
+        let mut world = upgraded(Kind::Failover, Some((1, vec![id(2), id(3)])));
+        world.dies_before = Some(hangs);
+        assert!(!world.run(false));
+        let mut fenced = Vec::new();
+        for back in [false, true, true] {
+            if back {
+                world.fence = StepEnd::Done(StepReport::default());
+            }
+            world.now_ms += 300;
+            let effects = world.feed(Event::Tick);
+            fenced.push(matches!(effects[..], [Effect::FenceEverywhere { .. }]));
+            world.settle(effects);
+        }
+        assert_eq!(fenced, [true, true, false], "{hangs}");
+    }
+}

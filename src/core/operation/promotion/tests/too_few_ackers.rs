@@ -69,3 +69,13 @@ fn with_enough_of_them_the_policy_has_no_say() {
         assert_eq!(recovery.decision.as_ref().unwrap().unprotected, None);
     }
 }
+
+/// Its applier would wait for acknowledgements for ever, and so would its next promotion.
+#[test]
+fn a_demoted_primary_waits_for_nobody_also_where_semi_sync_ends() {
+    for ackers in [vec![id(2)], vec![id(2), id(3)]] {
+        let mut world = World::new(Kind::Switchover, Some((1, ackers)));
+        assert!(world.run(false));
+        assert!(world.position("disable_semi_sync_source db1") < world.position("point db1"));
+    }
+}
