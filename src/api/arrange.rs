@@ -83,7 +83,7 @@ fn start(
     facts: &BTreeMap<ServerId, ServerFacts>,
 ) -> Result<(StartOperation, Vec<String>), Refusal> {
     let cluster = state.find_cluster(&cluster.0)?;
-    let fleet = Fleet::new(cluster, facts).as_they_say().by(&state.policy);
+    let fleet = Fleet::new(cluster, facts).as_they_say().by(state);
     let (plan, wish) = match ask {
         Resolved::Edges(ask) => {
             let (edges, wish) = arrange::ask::edges(state, &fleet, ask)?;

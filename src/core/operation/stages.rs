@@ -51,7 +51,8 @@ fn homeward(state: &State, operation: &Operation, job: &Job) -> Option<Job> {
         let member = cluster.members.get(server);
         member.is_some_and(|member| member.state == MemberState::Normal) && state.order_of(server).is_none()
     };
-    if !serves(to) {
+    let mut since = state.recoveries.range(operation.id..).map(|(_, recovery)| recovery);
+    if !serves(to) || since.any(|recovery| recovery.old_primary.server == *to) {
         *to = primary.clone();
     }
     let is_free = job.server != *primary && job.server != *to && state.order_of(&job.server).is_none();

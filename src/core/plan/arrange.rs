@@ -98,7 +98,8 @@ fn enough_ackers(fleet: &Fleet<'_>, plan: &Plan) -> Result<(), Refusal> {
     let Durability::SemiSync { acks, ackers } = &fleet.cluster.durability else { return Ok(()) };
     let Some(primary) = fleet.cluster.primary_member() else { return Ok(()) };
     let follows = |server: &&ServerId| fleet.source_of(server) == Some(&primary.server);
-    let mut now: BTreeSet<&ServerId> = ackers.iter().filter(follows).collect();
+    let gives = |server: &&ServerId| !fleet.in_work.contains(server);
+    let mut now: BTreeSet<&ServerId> = ackers.iter().filter(follows).filter(gives).collect();
     for stage in &plan.stages {
         let before = now.len();
         stage.iter().for_each(|job| {

@@ -3,7 +3,7 @@
 
 use crate::{
     core::{
-        replicated::{Change, State},
+        replicated::{Change, Course, Deed, State},
         structure::{Cluster, MemberState, Target, orders::Cause},
     },
     model::{
@@ -45,7 +45,7 @@ pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<B
         || facts.alliance.is_some()
         // Whom others follow and who follows nobody was made a primary by a person: two of them are told, and left. Nobody has
         // made one of a server whose identity is in doubt.
-        || detached && member.state == MemberState::Normal && cluster.replicas_of(server).next().is_some();
+        || detached && member.state == MemberState::Normal && cluster.replicas_of(server).any(|replica| !were_left(state, server, &replica.server));
     let ours = facts.writable() && member.identity.matches(&facts.identity) && !left_to_people;
     (ours && state.order_of(server).is_none()).then(|| Beside {
         cluster: cluster.id.clone(),
@@ -53,6 +53,21 @@ pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<B
         primary: primary.target(),
         detached,
     })
+}
+
+/// Whether a switchover left its `old` primary behind, and this replica below it: that is no person's doing.
+fn were_left(state: &State, old: &ServerId, replica: &ServerId) -> bool {
+    let last = state.recoveries.values().rev().find(|recovery| recovery.old_primary.server == *old);
+    last.is_some_and(|last| {
+        [old, replica].iter().all(|server| last.left_behind.iter().any(|(left, _)| left == *server))
+    })
+}
+
+/// Whether an operation behind that entry of the log put a server where it is.
+fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
+    let done = state.operations.range(since..).filter(|(_, operation)| operation.course == Course::Done);
+    let mut jobs = done.flat_map(|(_, operation)| operation.stages.iter().flatten());
+    jobs.any(|job| job.server == *server && !matches!(job.deed, Deed::Tend { .. }))
 }
 
 impl Beside {
@@ -90,6 +105,7 @@ pub fn left_behind(state: &State) -> Vec<Change> {
                 && cluster.primary.as_ref() != Some(server)
                 && member.source.as_ref().is_none_or(|source| *source == recovery.old_primary.server);
             if is_ours
+                && !was_moved(state, server, recovery.id)
                 && state.order_of(server).is_none()
                 && state.left_behind_by(&cluster.id, cluster.epoch, server).is_some()
             {
@@ -244,6 +260,15 @@ mod tests {
         assert!(state.orders.is_empty() && state.recoveries[&5].left_behind.is_empty());
         let member = &cluster(&mut state).members[&samples::id(3)];
         assert_eq!((&member.source, &member.state), (&Some(samples::id(2)), &MemberState::Normal));
+    }
+
+    #[test]
+    fn an_old_primary_that_was_left_behind_with_its_replica_is_closed() {
+        let (mut state, facts) = (replaced(), samples::facts(Flavor::MySql, 1));
+        cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = None;
+        assert_eq!(beside(&state, &samples::id(1), &facts), None);
+        state.recoveries.get_mut(&5).unwrap().left_behind.push((samples::id(1), "down".into()));
+        assert!(beside(&state, &samples::id(1), &facts).is_some());
     }
 
     #[test]

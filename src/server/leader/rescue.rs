@@ -269,7 +269,7 @@ fn plan(
     dead: &BTreeSet<ServerId>,
     facts: &BTreeMap<ServerId, ServerFacts>,
 ) -> Option<StartOperation> {
-    let fleet = Fleet::new(cluster, facts).by(&state.policy);
+    let fleet = Fleet::new(cluster, facts).by(state);
     let found = rescue::plan(&fleet, dead, |address| state.datacenter_of(address));
     found.left.iter().for_each(
         |why| tracing::warn!(cluster = %cluster.id, why, "a replica of a dead source stays behind"),

@@ -12,7 +12,7 @@ use crate::{
         },
         step::{Action, SourceOptions},
     },
-    model::facts::{Receiver, ServerFacts},
+    model::facts::{Channel, Receiver, ServerFacts},
 };
 
 /// First pause between two looks at the new source, milliseconds; doubles up to the second.
@@ -69,6 +69,14 @@ impl ByGtid {
         let cluster = now.state.cluster_of(&server.server).ok_or("it is no member any more")?;
         let needed = must_hold(cluster, &self.below, above);
         if !above.executed.contains(&needed) {
+            if let [Channel { applier_running: false, applier_error: Some((code, _)), .. }] =
+                above.channels[..]
+            {
+                return Err(format!(
+                    "{} does not catch up: its applier stopped with error {code}",
+                    source.address
+                ));
+            }
             if now.ms >= *until_ms {
                 let (source, lacks, server) =
                     (&source.address, above.executed.lacks(&needed), &server.address);

@@ -10,7 +10,7 @@ use crate::{
         step::Action,
         structure::Target,
     },
-    model::{gtid::GtidSet, server::ServerId},
+    model::{facts::Channel, gtid::GtidSet, server::ServerId},
 };
 
 /// How long a new source may take to come as far as the server that is moved below it, and a server to apply what it received.
@@ -85,6 +85,14 @@ impl Sequence for Follow {
             At::Begun => (At::Read, Turn::read(server)),
             At::Read => {
                 let below = facts(last)?;
+                if self.back && below.channel(channel).is_some_and(|found| only_stands(found, source)) {
+                    self.at = At::Receiving("its receiver could not be started again".into());
+                    return Ok(Turn::run(
+                        server,
+                        Action::StartReceiver { channel: channel.clone() },
+                        STEP_MS,
+                    ));
+                }
                 self.at = At::Moving(match below.channel(channel).filter(|found| !found.by_gtid) {
                     Some(found) => Box::new(ByPosition::new(self.way.clone(), found, now.state)),
                     None => Box::new(ByGtid::new(self.way.clone(), below)),
@@ -107,6 +115,13 @@ impl Sequence for Follow {
         self.at = at;
         Ok(turn)
     }
+}
+
+/// It never left its source, and at most its receiver was stopped. To point it there anew would wait for that source to catch up, and on
+/// MariaDB for its whole relay log.
+fn only_stands(channel: &Channel, source: &Target) -> bool {
+    let was_not_stopped = channel.applier_running || channel.applier_error.is_some();
+    channel.by_gtid && channel.source == source.address && was_not_stopped
 }
 
 /// A server applies what it received, and forgets its source.

@@ -100,6 +100,27 @@ fn who_is_there_needs_nothing_and_who_goes_back_to_a_dead_source_receives_again(
     assert_eq!(played(&mut *moving(2, true), dead), ["failed: no"], "it was pointed elsewhere");
 }
 
+#[test]
+fn a_broken_source_is_not_waited_for_and_who_never_left_receives_again_at_once() {
+    let answer = |n, _: &Action| {
+        let mut said = holding(n, n);
+        for channel in &mut said.channels {
+            match n {
+                2 => (channel.applier_running, channel.applier_error) = (false, Some((1062, "twice".into()))),
+                _ => channel.receiver = Receiver::Stopped,
+            }
+        }
+        says(said)
+    };
+    assert_eq!(
+        played(&mut *moving(2, false), answer),
+        ["failed: db2:3306 does not catch up: its applier stopped with error 1062"]
+    );
+    let alone =
+        |n, action: &Action| if n == 3 { answer(n, action) } else { panic!("its source is waited for") };
+    assert_eq!(played(&mut *moving(1, true), alone), ["3 start_receiver"]);
+}
+
 /// 2 follows 1, 3 and 4 follow 2, by position; 3 has applied up to 500, each guide says 700 and has written up to 900.
 fn by_position(n: u32, action: &Action) -> Ended {
     let source = if n > 2 { 2 } else { 1 };

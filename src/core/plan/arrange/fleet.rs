@@ -1,15 +1,16 @@
 //! A cluster as its servers describe it now: who follows whom, and what each can do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     core::{
         refusal::Refusal,
+        replicated::{Operation, State},
         structure::{Cluster, Member},
     },
     model::{
         facts::{Channel, ServerFacts},
-        policy::Policy,
+        policy::OnWritableReplica,
         server::ServerId,
     },
 };
@@ -40,6 +41,10 @@ pub struct Fleet<'a> {
     seats: BTreeMap<&'a ServerId, Seat<'a>>,
     /// The binlogs have marks, by which those without GTID find their place.
     pub marked: bool,
+    /// A replica that takes writes is about to be closed, and may be set aside for them.
+    pub closes_replicas: bool,
+    /// Whom other operations change: nothing counts on their acknowledgements.
+    pub in_work: BTreeSet<&'a ServerId>,
 }
 
 impl<'a> Fleet<'a> {
@@ -50,7 +55,13 @@ impl<'a> Fleet<'a> {
             let source = member.source.as_ref().filter(|_| cluster.primary.as_ref() != Some(&member.server));
             (&member.server, Seat { member, facts: facts.get(&member.server), source })
         };
-        Self { cluster, seats: cluster.members.values().map(seat).collect(), marked: false }
+        Self {
+            cluster,
+            seats: cluster.members.values().map(seat).collect(),
+            marked: false,
+            closes_replicas: false,
+            in_work: BTreeSet::new(),
+        }
     }
 
     /// The same, where the facts were read for this very wish: the record learns a second later of a move by hand.
@@ -62,9 +73,15 @@ impl<'a> Fleet<'a> {
         self
     }
 
-    /// The same, by what policy has primaries write.
-    pub fn by(self, policy: &Policy) -> Self {
-        Self { marked: policy.binlog_marks_ms > 0, ..self }
+    /// The same, by policy and by what is under way.
+    pub fn by(self, state: &'a State) -> Self {
+        let open = state.operations.values().filter(|it| it.cluster == self.cluster.id && !it.course.ended());
+        Self {
+            marked: state.policy.binlog_marks_ms > 0,
+            closes_replicas: state.policy.on_writable_replica == OnWritableReplica::Close,
+            in_work: open.flat_map(Operation::holds).collect(),
+            ..self
+        }
     }
 
     /// How many there are.

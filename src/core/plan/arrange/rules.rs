@@ -163,6 +163,11 @@ fn serves(way: &Way<'_>, source: &Seat<'_>, facts: &ServerFacts) -> Option<Strin
     if !facts.log_replica_updates {
         return Some(format!("{address} does not log what it applies (log_replica_updates)"));
     }
+    if facts.writable() && way.fleet.closes_replicas && facts.alliance.is_none() {
+        return Some(format!(
+            "{address} takes clients' writes, which would spread; `quorate read-only on {address}` ends that"
+        ));
+    }
     // One whose source is dead receives again once it was moved itself, which comes first.
     let will = way.stage_of(&source.member.server).is_some()
         && source.receives().is_some_and(|channel| channel.applier_running);

@@ -277,6 +277,23 @@ fn a_semi_sync_primary_keeps_its_ackers() {
 }
 
 #[test]
+fn nothing_counts_on_an_acker_that_is_being_moved_nor_on_a_replica_that_takes_writes() {
+    let mut cluster = samples::cluster(Flavor::MySql, 4);
+    cluster.durability = Durability::SemiSync { acks: 2, ackers: (2..=4).map(samples::id).collect() };
+    let mut facts: BTreeMap<_, _> =
+        (1..=4).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
+    let (wish, moved, state) = ([(samples::id(3), samples::id(2))].into(), samples::id(4), State::default());
+    let mut fleet = Fleet::new(&cluster, &facts).by(&state);
+    assert!(plan(&fleet, &wish).is_ok());
+    fleet.in_work.insert(&moved);
+    assert!(plan(&fleet, &wish).unwrap_err().to_string().contains("1 servers would be left"));
+    let open = facts.get_mut(&samples::id(2)).unwrap();
+    (open.read_only, open.super_read_only) = (false, Some(false));
+    let refused = plan(&Fleet::new(&cluster, &facts).by(&state), &wish).unwrap_err();
+    assert!(refused.to_string().contains("db2:3306 takes clients' writes"));
+}
+
+#[test]
 fn who_was_drained_and_who_was_detached_find_back() {
     let (mut cluster, mut facts) = (samples::cluster(Flavor::MySql, 5), BTreeMap::new());
     facts.extend((1..=5).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))));
