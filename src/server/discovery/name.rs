@@ -15,7 +15,9 @@ pub fn is_loopback(address: &Address) -> bool {
 
 /// What the server at `by` calls `told`: its own machine is `localhost` to it alone.
 pub fn as_others_dial(told: &Address, by: &Address) -> Address {
-    match is_loopback(told) {
+    // Servers on this very machine may have a loopback address each, and the same port.
+    let is_here = is_loopback(by) && [told, by].iter().all(|address| address.host.parse::<IpAddr>().is_ok());
+    match is_loopback(told) && !is_here {
         true => Address::new(by.host.clone(), told.port),
         false => told.clone(),
     }
@@ -24,6 +26,14 @@ pub fn as_others_dial(told: &Address, by: &Address) -> Address {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn servers_on_loopback_addresses_of_their_own_keep_them() {
+        for (told, by) in [("127.0.0.2", "127.0.0.1"), ("127.0.0.1", "127.10.0.5"), ("::1", "127.0.0.1")] {
+            let told = Address::new(told, 3306);
+            assert_eq!(as_others_dial(&told, &Address::new(by, 3306)), told);
+        }
+    }
 
     #[test]
     fn a_servers_own_machine_is_named_as_others_know_it() {
