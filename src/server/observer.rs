@@ -113,10 +113,17 @@ impl Observer {
         self.sequence = self.first_sequence();
         (self.turn_ms, self.suspended_ms) = (self.tools.boottime_ms(), self.tools.suspended_ms());
         self.follow_state();
+        // No tick is due before. A probe changes its own cluster only: the others are not gone through for each.
+        let mut due_ms = None;
         loop {
             let wake = async {
-                match self.next_tick() {
-                    Some(pause) => self.tools.sleep(pause).await,
+                due_ms = due_ms.or_else(|| self.next_tick());
+                match due_ms {
+                    Some(at_ms) => {
+                        self.tools
+                            .sleep(Duration::from_millis(at_ms.saturating_sub(self.tools.now_ms())))
+                            .await
+                    }
                     None => std::future::pending().await,
                 }
             };
@@ -124,7 +131,11 @@ impl Observer {
                 biased;
                 Some(event) = probe_ends.recv() => {
                     self.woken();
-                    self.probe_ended(event)
+                    let home = event.server.as_ref().and_then(|server| self.homes.get(server)).cloned();
+                    self.probe_ended(event);
+                    let own_ms = home.and_then(|id| self.next_tick_of(self.scenes.get(&id)?));
+                    due_ms = due_ms.map(|at_ms| at_ms.min(own_ms.unwrap_or(at_ms)));
+                    continue;
                 }
                 Some(input) = inbox.recv() => {
                     self.woken();
@@ -137,9 +148,12 @@ impl Observer {
                 Ok(()) = pauses.changed() => self.woken(),
                 () = wake => {
                     self.woken();
-                    self.tick()
+                    if self.next_tick().is_some_and(|at_ms| at_ms <= self.tools.now_ms()) {
+                        self.tick()
+                    }
                 }
             }
+            due_ms = None;
         }
     }
 
@@ -291,6 +305,8 @@ impl Observer {
         self.tools.read(|state| {
             let cluster = state.clusters.get(id);
             let behind = cluster.into_iter().flat_map(|cluster| cluster.replicas_of(server));
+            // A co-primary's answer has the lost source asked again: the two would go in circles.
+            let behind = behind.filter(|member| scene.primary.as_ref() != Some(&member.server));
             behind.filter_map(|member| scene.servers.get(&member.server)).for_each(|w| w.probe.reprobe());
         });
     }
@@ -431,17 +447,17 @@ impl Observer {
         self.scenes.keys().cloned().collect()
     }
 
-    /// How long until time alone may change what this node says.
-    fn next_tick(&self) -> Option<Duration> {
-        let next = |scene: &Scene| {
-            let primary = scene.of_primary()?;
-            match scene.round.hasty_since_ms.is_some() {
-                true => Some(self.ticked_ms + TICK_MS),
-                false => problem::suspected_from_ms(primary, &self.policy),
-            }
-        };
-        let at_ms = self.scenes.values().filter_map(next).min()?;
-        Some(Duration::from_millis(at_ms.saturating_sub(self.tools.now_ms())))
+    /// When time alone may change what this node says.
+    fn next_tick(&self) -> Option<u64> {
+        self.scenes.values().filter_map(|scene| self.next_tick_of(scene)).min()
+    }
+
+    fn next_tick_of(&self, scene: &Scene) -> Option<u64> {
+        let primary = scene.of_primary()?;
+        match scene.round.hasty_since_ms.is_some() {
+            true => Some(self.ticked_ms + TICK_MS),
+            false => problem::suspected_from_ms(primary, &self.policy),
+        }
     }
 
     fn tick(&mut self) {

@@ -14,7 +14,14 @@ pub struct ResultSet {
 
 /// The common spelling of a column name.
 pub(crate) fn spelling(name: &str) -> String {
-    name.to_ascii_lowercase().replace("master", "source").replace("slave", "replica")
+    let mut name = name.to_ascii_lowercase();
+    for (old, new) in [("master", "source"), ("slave", "replica")] {
+        // Each probe has a hundred names: to look is cheaper than to copy.
+        if name.contains(old) {
+            name = name.replace(old, new);
+        }
+    }
+    name
 }
 
 impl ResultSet {
