@@ -1,13 +1,12 @@
 //! Backups hold their locks on replicas while the primary dies, or while somebody switches over. Drawn by a generator of their own:
-//! the seeds that get none mean what they meant without this file, and those of the stories get none.
+//! the seeds that get none mean what they meant without this file, and those of bare stories get none.
 
 use super::{
     fault::{Fault, Planned, Point, When, Who},
     fleet::{BackupLock, Kill},
-    real::Tier,
     rng::Rng,
     scenario::{Kind, Scenario},
-    stories::stories,
+    stories::is_bare,
 };
 
 /// In how many storms in a hundred backups run.
@@ -17,7 +16,7 @@ const STORMS_PERCENT: u64 = 15;
 pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     let mut rng = Rng::new(seed, "backups");
     let rng = &mut rng;
-    let told = stories(Tier::A).iter().any(|(told, _)| *told == seed);
+    let told = is_bare(seed);
     if told || scenario.kind != Kind::Storm || !rng.chance(STORMS_PERCENT) {
         return Vec::new();
     }

@@ -88,7 +88,7 @@ fn run(batch: Batch) -> bool {
     let Batch { sort, seeds, jobs, bound } = batch;
     let began = Instant::now();
     // What was found before comes first.
-    let stories = if sort.kind.is_none() { stories(sort.tier) } else { &[] };
+    let stories = if sort.kind.is_none() { stories(sort.tier) } else { Vec::new() };
     let (next_story, next) = (AtomicUsize::new(0), AtomicU64::new(seeds.start));
     let sum = Mutex::new(Sum::default());
     std::thread::scope(|scope| {

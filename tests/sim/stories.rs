@@ -4,12 +4,33 @@
 use super::real::Tier;
 
 /// Seed, and what it once showed.
-pub fn stories(tier: Tier) -> &'static [(u64, &'static str)] {
+pub fn stories(tier: Tier) -> Vec<(u64, &'static str)> {
     match tier {
-        Tier::A => MODEL,
-        Tier::B => RAFT,
+        Tier::A => [BARE, WHOLE].concat(),
+        Tier::B => RAFT.to_vec(),
     }
 }
+
+/// Whether it is the seed of a story that is played without backups, wishes and faults that come together.
+pub fn is_bare(seed: u64) -> bool {
+    BARE.iter().any(|(told, _)| *told == seed)
+}
+
+const WHOLE: &[(u64, &str)] = &[
+    (
+        21076592,
+        "an old primary that returns while the candidate's disk stalls is fenced before a restarted acker finds it",
+    ),
+    (21056549, "no acker is moved below a replica that came back writable"),
+    (21010942, "a primary that was demoted as semi-sync ended can be promoted again"),
+    (21093489, "two moves side by side leave the primary its ackers"),
+    (
+        21026676,
+        "a move that is taken back behind a failover ends below the new primary, also where the old one is back",
+    ),
+    (21097226, "who was left behind, rejoined and then moved by a person stays there"),
+    (21094670, "a primary and its lost source are not probed in circles"),
+];
 
 const RAFT: &[(u64, &str)] = &[
     (
@@ -35,7 +56,7 @@ const RAFT: &[(u64, &str)] = &[
     (45893, "the same, of a request that was sent twice through a node that is killed"),
 ];
 
-const MODEL: &[(u64, &str)] = &[
+const BARE: &[(u64, &str)] = &[
     (737, "a leader without a majority does not ask in circles to take a recovery over"),
     (
         6751,

@@ -1,13 +1,12 @@
 //! Faults that only together try a promise, and that chance seldom brings together. Drawn by a generator of their own: the
-//! seeds that get none mean what they meant without this file, and those of the stories get none.
+//! seeds that get none mean what they meant without this file, and those of bare stories get none.
 
 use super::{
     fault::{Fault, Planned, Point, When, Who, WhoNode},
     fleet::Kill,
-    real::Tier,
     rng::Rng,
     scenario::{Kind, Scenario},
-    stories::stories,
+    stories::is_bare,
     stranger::Guise,
 };
 
@@ -26,7 +25,7 @@ const SLOW_MS: u64 = 1_000;
 pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     let mut rng = Rng::new(seed, "together");
     let rng = &mut rng;
-    if stories(Tier::A).iter().any(|(told, _)| *told == seed) {
+    if is_bare(seed) {
         return Vec::new();
     }
     if scenario.kind == Kind::Observers && rng.chance(OBSERVERS_PERCENT) {
@@ -60,7 +59,7 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
 pub fn identities(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     let mut rng = Rng::new(seed, "identities");
     let rng = &mut rng;
-    let told = stories(Tier::A).iter().any(|(told, _)| *told == seed);
+    let told = is_bare(seed);
     if told || scenario.kind != Kind::Storm || !rng.chance(IDENTITIES_PERCENT) {
         return Vec::new();
     }

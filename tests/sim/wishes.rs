@@ -1,5 +1,5 @@
 //! People move replicas about while things go wrong. Drawn by a generator of their own, like backups: the seeds that get none mean
-//! what they meant without this file, and those of the stories get none.
+//! what they meant without this file, and those of bare stories get none.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,10 +19,9 @@ use quorate::{
 
 use super::{
     operator::Operation,
-    real::Tier,
     rng::Rng,
     scenario::{Kind, Scenario},
-    stories::stories,
+    stories::is_bare,
 };
 
 /// In how many storms in a hundred somebody does.
@@ -51,7 +50,7 @@ pub enum Wish {
 pub fn wishes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)> {
     let mut rng = Rng::new(seed, "wishes");
     let rng = &mut rng;
-    let told = stories(Tier::A).iter().any(|(told, _)| *told == seed);
+    let told = is_bare(seed);
     if told || scenario.kind != Kind::Storm || !rng.chance(STORMS_PERCENT) {
         return Vec::new();
     }
@@ -104,7 +103,7 @@ fn start(
         Wish::Drain(server) => Ask::Drain { servers: vec![who(server)] },
         Wish::Return(server) => Ask::Return { servers: vec![who(server)] },
     };
-    let fleet = Fleet::new(cluster, facts).as_they_say();
+    let fleet = Fleet::new(cluster, facts).as_they_say().by(state);
     let (edges, words) = arrange::ask::edges(state, &fleet, &ask)?;
     let plan = arrange::plan(&fleet, &edges)?;
     let drained = match ask {

@@ -119,10 +119,22 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
         || state.recoveries.values().filter(|recovery| recovery.ending == Some(Ending::Succeeded));
     let left = |id: &ServerId| completed().any(|r| r.left_behind.iter().any(|(server, _)| server == id));
     let in_service = |member: &&Member| member.state == MemberState::Normal && !left(&member.server);
+    // Simulated servers do no chores: the ackers that a restart took away were not replaced, and moves were planned without them.
+    let was_not_mended =
+        state.operations.values().flat_map(|operation| &operation.steps).any(|step| step.step == "tend");
     let follows = |member: &Member| {
         let Some(no) = world.fleet.server_at(&member.address) else { return false };
         let channels = &world.fleet.server(no).channels;
-        let chained = world.chained.contains(&no) && !channels.is_empty();
+        // Whom people put below a server that is set aside since holds what that one does.
+        let source = member.source.as_ref().and_then(|source| cluster.members.get(source));
+        let is_below_aside =
+            source.is_some_and(|source| matches!(source.state, MemberState::Quarantined { .. }));
+        let moved = (is_below_aside || was_not_mended)
+            && state
+                .operations
+                .values()
+                .any(|operation| operation.holds().any(|held| *held == member.server));
+        let chained = (moved || world.chained.contains(&no)) && !channels.is_empty();
         chained || channels.iter().any(|channel| channel.options.source == server.spec.address)
     };
     let is_primary = |member: &Member| cluster.primary.as_ref() == Some(&member.server);
@@ -187,7 +199,7 @@ fn others_are_read_only(world: &World, primary: ServerNo) -> Result<(), String> 
     Ok(())
 }
 
-/// A move waits a minute for a source that applies slower than clients write, and each new leader waits anew.
+/// A move waits a minute for a source, or a moved MariaDB server, that applies slower than clients write, and each new leader waits anew.
 fn waits_for_a_slow_source(world: &World) -> bool {
     let state = &world.group.state;
     let is_slow = |member: &&Member| {
@@ -198,7 +210,10 @@ fn waits_for_a_slow_source(world: &World) -> bool {
     let open = || state.operations.values().filter(|operation| !operation.course.ended());
     let mut slow = state.clusters.values().flat_map(|cluster| cluster.members.values()).filter(is_slow);
     slow.any(|Member { server, .. }| {
-        open().any(|o| o.through.contains(server) || o.stages.iter().flatten().any(|job| job.touches(server)))
+        open().any(|o| {
+            o.through.contains(server)
+                || o.stages.iter().flatten().any(|job| job.touches(server) || job.server == *server)
+        })
     })
 }
 
@@ -228,7 +243,8 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
         // A person waits until it has applied what it received, where the record names it.
         let named =
             state.recoveries.values().any(|r| r.reason.contains(&format!("point on {} ", member.address)));
-        if named && world.fleet.server(no).channels.iter().any(|channel| !channel.relay.is_empty()) {
+        let is_seen_to = |channel: &Channel| !channel.relay.is_empty() || channel.options.source == *address;
+        if named && world.fleet.server(no).channels.iter().any(is_seen_to) {
             continue;
         }
         let is_left = |course: &Course| match course {
@@ -247,9 +263,22 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
         let to = moved.filter(|job| &job.server == id).find_map(|job| cluster.members.get(job.source()?));
         let source = to.map_or(address, |member| &member.address);
         let follows = world.fleet.server(no).channels.iter().any(|channel| &channel.options.source == source);
-        if !follows {
+        if !follows && !was_taken_back(world, id, no) {
             return Err(format!("server {} does not follow {source}", no.0));
         }
     }
     Ok(())
+}
+
+/// It follows whom it followed before an operation that was undone, as one is that a failover interrupts.
+fn was_taken_back(world: &World, server: &ServerId, no: ServerNo) -> bool {
+    let state = &world.group.state;
+    let undone = state.operations.values().filter(|operation| operation.course != Course::Done);
+    let jobs =
+        undone.flat_map(|operation| operation.stages.iter().flatten()).filter(|job| job.server == *server);
+    let mut homes = jobs.filter_map(|job| state.find_server(&job.undone_by()?.source()?.0).ok());
+    let channels = &world.fleet.server(no).channels;
+    homes.any(|(_, home)| {
+        home.source.is_some() && channels.iter().any(|channel| channel.options.source == home.address)
+    })
 }

@@ -1,7 +1,7 @@
 //! I14: who is decided on may be promoted: in service, one source, not ruled out, without a row that nobody else may hold where
 //! another is left; and of those who were reached nobody received more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::{
     core::{
@@ -26,6 +26,8 @@ pub struct Candidate {
     started: BTreeMap<u64, u64>,
     /// When the present owner saw whose receiver stopped, by recovery, true time.
     stopped: BTreeMap<(u64, ServerId), u64>,
+    /// On whom a backup's lock held writes off, by recovery.
+    locked: BTreeSet<(u64, ServerId)>,
     /// When each server was last published as the primary, true time: then the others are given what it alone held.
     published: BTreeMap<ServerNo, u64>,
 }
@@ -36,10 +38,11 @@ impl Check for Candidate {
     }
 
     fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
-        if let Event::StepEnded { step, permit, end: StepEnd::Done(_), .. } = event
+        if let Event::StepEnded { step, permit, end: StepEnd::Done(report), .. } = event
             && let (Action::StopReceiver { .. }, Ok(recovery)) = (&step.action, permit.recovery.parse())
         {
             self.stopped.insert((recovery, step.target.server.clone()), at);
+            self.locked.extend(report.held_off.as_ref().map(|_| (recovery, step.target.server.clone())));
         }
         if let Some((Change::StartRecovery(_), id)) = changed(event) {
             self.started.entry(id).or_insert(at);
@@ -120,7 +123,9 @@ impl Candidate {
         let received = held.subtract(&held.written_by(&identity));
         let state = &world.group.state;
         let free = |server: &ServerId| {
-            state.rule_of(server) != PromotionRule::MustNot && !state.downtimes.contains_key(server)
+            !self.locked.contains(&(of.0.id, server.clone()))
+                && state.rule_of(server) != PromotionRule::MustNot
+                && !state.downtimes.contains_key(server)
         };
         self.others(world, of, decision, |server, theirs| free(server) && theirs.contains(&received))
     }

@@ -41,6 +41,8 @@ impl World {
                 let Some((first, members)) = all else { continue };
                 match first.init(members).await {
                     Ok(()) => return,
+                    // A fault came first, and nothing was changed: a person tries again.
+                    Err(error) if error.to_string().contains("does not answer") => {}
                     Err(error) => panic!("the group cannot be made: {error}"),
                 }
             }
