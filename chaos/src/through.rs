@@ -19,6 +19,8 @@ const EVERY: Duration = Duration::from_millis(5);
 const SESSIONS: usize = 4;
 /// Longer than the proxy holds a connection.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// How long an application without a proxy waits for one server.
+const TRY_FOR: Duration = Duration::from_secs(1);
 
 /// A proxy that leads to the primary of the stage's cluster.
 pub struct Proxy {
@@ -66,7 +68,7 @@ pub struct Led {
     pub at: Instant,
 }
 
-/// An application that writes through the proxy, and connects again whenever a write fails.
+/// An application that writes, and connects again whenever a write fails.
 pub struct App {
     shared: Arc<Shared>,
     _tasks: JoinSet<()>,
@@ -85,19 +87,28 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl App {
-    /// Makes its table and begins to write.
+    /// Begins to write through the proxy.
     pub async fn start(stage: &Stage<'_>, proxy: &Proxy) -> Result<App> {
+        Self::over(stage, || vec![proxy.app(stage)]).await
+    }
+
+    /// Begins to write without a proxy: behind each error a session tries the next server.
+    pub async fn trying_each(stage: &Stage<'_>) -> Result<App> {
+        Self::over(stage, || stage.topology.servers.iter().map(|server| server.app(TRY_FOR)).collect()).await
+    }
+
+    async fn over(stage: &Stage<'_>, ways: impl Fn() -> Vec<Db>) -> Result<App> {
         let mut root = stage.primary().root(Duration::from_secs(5));
         root.exec("CREATE TABLE app.led (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)").await?;
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
         for _ in 0..SESSIONS {
-            tasks.spawn(write(shared.clone(), proxy.app(stage)));
+            tasks.spawn(write(shared.clone(), ways()));
         }
         let app = App { shared, _tasks: tasks };
         app.wait_writes(stage.primary().server_id(), Instant::now())
             .await
-            .with_context(|| format!("through the proxy: {:?}", app.errors().last()))?;
+            .with_context(|| format!("the application: {:?}", app.errors().last()))?;
         Ok(app)
     }
 
@@ -130,7 +141,7 @@ impl App {
         let from = times.iter().rposition(|at| *at <= since).unwrap_or(0);
         let gap = times[from..].windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
         format!(
-            "through the proxy: {errors} errors in {SESSIONS} sessions, {:.0} ms without a write",
+            "the application: {errors} errors in {SESSIONS} sessions, {:.0} ms without a write",
             millis(gap)
         )
     }
@@ -142,19 +153,20 @@ impl Drop for App {
     }
 }
 
-async fn write(shared: Arc<Shared>, mut db: Db) {
+async fn write(shared: Arc<Shared>, mut ways: Vec<Db>) {
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut server = None;
     while !shared.stop.load(Ordering::Relaxed) {
         ticks.tick().await;
-        match one(&shared, &mut db, server).await {
+        match one(&shared, &mut ways[0], server).await {
             Ok(by) => {
                 server = Some(by);
                 lock(&shared.acks).push(Led { server: by, at: Instant::now() });
             }
             Err(error) => {
                 server = None;
+                ways.rotate_left(1);
                 lock(&shared.errors).push((Instant::now(), format!("{error:#}")));
             }
         }

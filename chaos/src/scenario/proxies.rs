@@ -16,7 +16,14 @@ pub const ALL: &[Scenario] = &[
         "An application behind `quorate proxy`, which leads it to each new primary and never back",
         |stage| Box::pin(follows(stage)),
     )
-    .varying(&["the primary is killed", "the primary freezes", "a switchover"])
+    .varying(FAULTS)
+    .with_two_writers(),
+    Scenario::new(
+        "client-tries-each",
+        "The same application without a proxy, for comparison: it tries each server in turn",
+        |stage| Box::pin(tries_each(stage)),
+    )
+    .varying(FAULTS)
     .with_two_writers(),
     Scenario::new(
         "proxy-without-nodes",
@@ -25,6 +32,7 @@ pub const ALL: &[Scenario] = &[
     ),
 ];
 
+const FAULTS: &[&str] = &["the primary is killed", "the primary freezes", "a switchover"];
 /// How long an application is served without any node.
 const ALONE: Duration = Duration::from_secs(5);
 
@@ -32,6 +40,20 @@ async fn follows(stage: &mut Stage<'_>) -> Result<()> {
     let proxy = Proxy::start(stage)?;
     let app = App::start(stage, &proxy).await?;
     let since = Instant::now();
+    replace_primary(stage).await?;
+    judge(stage, &proxy, &app, since).await
+}
+
+async fn tries_each(stage: &mut Stage<'_>) -> Result<()> {
+    let app = App::trying_each(stage).await?;
+    let since = Instant::now();
+    replace_primary(stage).await?;
+    app.wait_writes(stage.primary().server_id(), since).await?;
+    stage.record.notes.push(app.story(since));
+    Ok(())
+}
+
+async fn replace_primary(stage: &mut Stage<'_>) -> Result<()> {
     match stage.record.variant.as_str() {
         "the primary freezes" => of_primaries::freeze(stage).await?,
         "a switchover" => {
@@ -41,7 +63,7 @@ async fn follows(stage: &mut Stage<'_>) -> Result<()> {
         }
         _ => of_primaries::kill(stage).await?,
     }
-    judge(stage, &proxy, &app, since).await
+    Ok(())
 }
 
 /// The new primary takes the application's writes, and once it has, no other one does.
