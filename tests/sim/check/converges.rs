@@ -247,11 +247,7 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
         if named && world.fleet.server(no).channels.iter().any(is_seen_to) {
             continue;
         }
-        let is_left = |course: &Course| match course {
-            Course::Unfinished { left, .. } => left.iter().any(|(server, _)| server == id),
-            _ => false,
-        };
-        if state.operations.values().any(|operation| is_left(&operation.course)) {
+        if state.operations.values().any(|operation| is_left_by(&operation.course, id)) {
             continue;
         }
         if left.contains(&id) || no == primary || world.errant.contains_key(&no) {
@@ -281,4 +277,9 @@ fn was_taken_back(world: &World, server: &ServerId, no: ServerNo) -> bool {
     homes.any(|(_, home)| {
         home.source.is_some() && channels.iter().any(|channel| channel.options.source == home.address)
     })
+}
+
+/// Whether an operation ended naming a server as not taken back.
+pub fn is_left_by(course: &Course, server: &ServerId) -> bool {
+    matches!(course, Course::Unfinished { left, .. } if left.iter().any(|(id, _)| id == server))
 }

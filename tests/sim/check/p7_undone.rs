@@ -9,7 +9,7 @@ use quorate::{
     model::server::ServerId,
 };
 
-use super::Check;
+use super::{Check, converges::is_left_by};
 use crate::{
     fleet::{ServerNo, channel::Receiver},
     trace::Event,
@@ -45,9 +45,10 @@ impl Check for Undone {
             return Ok(());
         }
         let said = |address: &str| since.iter().any(|recovery| recovery.reason.contains(address));
-        // Its stop ended unknown and landed later, and that recovery says that it is left to a person.
+        // Its stop ended unknown and landed later, and that recovery says that it is left to a person; or a move does.
         let left = |server: &ServerId| {
             state.recoveries.values().any(|r| r.left_behind.iter().any(|(id, _)| id == server))
+                || state.operations.values().any(|operation| is_left_by(&operation.course, server))
         };
         let revoked = since.iter().flat_map(|recovery| &recovery.revoked);
         for target in revoked.map(|revoked| &revoked.target) {
