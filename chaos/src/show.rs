@@ -110,7 +110,7 @@ impl Show {
         println!("  every replica follows it      {}", at(record.repointed_ms));
         let now = stage.primary().address();
         app.wait_writes(stage.primary().server_id(), since).await?;
-        println!("The application, led to {now} {}", app.story(since));
+        println!("The application, led to {now} by the proxy: {}", app.story(since));
         self.wait_calm(&stage).await;
         self.print(&stage, &["topology", &now])?;
 

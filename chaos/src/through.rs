@@ -140,10 +140,7 @@ impl App {
         let times: Vec<Instant> = self.acks().iter().map(|ack| ack.at).collect();
         let from = times.iter().rposition(|at| *at <= since).unwrap_or(0);
         let gap = times[from..].windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
-        format!(
-            "the application: {errors} errors in {SESSIONS} sessions, {:.0} ms without a write",
-            millis(gap)
-        )
+        format!("{errors} errors in {SESSIONS} sessions, {:.0} ms without a write", millis(gap))
     }
 }
 
