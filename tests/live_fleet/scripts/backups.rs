@@ -26,6 +26,7 @@ fn locked(lock: BackupLock) -> Vec<Line> {
         Line::Sends("the backup", vec![Statement::LockForBackup(lock)]),
         Line::Hears("the backup"),
         Line::Fault(1, Fault::Kill),
+        Line::Until(2, Fact::ReceiverFailed),
         step(2, Deed::StopReceiver),
         step(2, Deed::Drain(Some(1))),
     ]

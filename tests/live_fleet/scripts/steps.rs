@@ -36,7 +36,8 @@ pub fn scripts() -> Vec<Script> {
             flavors: BOTH,
             servers: 2,
             lines: |_| {
-                let mut lines = after(pair(), vec![Line::Fault(1, Fault::Kill)]);
+                let mut lines =
+                    after(pair(), vec![Line::Fault(1, Fault::Kill), Line::Until(2, Fact::ReceiverFailed)]);
                 let twice = [
                     Deed::StopReceiver,
                     Deed::Drain(Some(1)),
