@@ -144,7 +144,7 @@ impl World {
                 | Change::Publish { .. }
                 | Change::AdvanceOrder { .. }
         );
-        if judged {
+        if judged || command.at_ms == 0 {
             self.proposed.insert((node, term, command.at_ms), self.now);
         }
     }

@@ -22,13 +22,16 @@ impl Check for LogTime {
 
     fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         let Event::Committed { entry, .. } = event else { return Ok(()) };
-        let Load::Command(_) = &entry.load else { return Ok(()) };
+        let Load::Command(command) = &entry.load else { return Ok(()) };
         let log_ms = world.group.state.log_time_ms;
         if log_ms < self.log_ms {
             return Err(format!("log time goes back from {} to {log_ms}", self.log_ms));
         }
         self.log_ms = log_ms;
-        let (first_at, first_log) = *self.last.get_or_insert((at, log_ms));
+        // The first one was stamped when it was proposed, however late it is committed.
+        let stamped =
+            || world.proposed.get(&(command.node, command.term, command.at_ms)).copied().unwrap_or(at);
+        let (first_at, first_log) = *self.last.get_or_insert_with(|| (stamped(), log_ms));
         let allowed = (at - first_at) * (100 + SLACK_PERCENT) / 100 + SLACK_MS;
         if log_ms - first_log > allowed {
             let gone = log_ms - first_log;

@@ -54,7 +54,10 @@ impl Check for Undone {
         for target in revoked.map(|revoked| &revoked.target) {
             let Some(no) = world.server_at(&target.address) else { continue };
             let said = said(&target.address.to_string()) || left(&target.server);
-            let ours = follows(cluster, &target.server) && !said;
+            // That operations end is another check's matter.
+            let mut open = state.operations.values().filter(|operation| !operation.course.ended());
+            let is_moving = open.any(|operation| operation.holds().any(|held| *held == target.server));
+            let ours = follows(cluster, &target.server) && !said && !is_moving;
             if ours && stands(world, no) {
                 return Err(format!("the receiver of server {} stands since it was revoked", no.0));
             }
