@@ -1,11 +1,16 @@
 //! A tree as people write it: a server a line, each below its source and further in, as `quorate topology` prints it.
 
-use std::{collections::BTreeMap, io::Read, process::Command};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read,
+    process::Command,
+};
 
 use crate::{
     cli::{error::CliError, show},
     model::address::Address,
     proto::v1::{self as pb, arrange_request::Edge},
+    wire::pem,
 };
 
 const HELP: &str = "\
@@ -13,46 +18,82 @@ const HELP: &str = "\
 # What stands in [] is not read. Who is not named stays where it is. An empty file changes nothing.
 ";
 
-/// The edges of a tree. Lines that name no server are left out; one that seems to is an error.
+/// The edges of a tree. What stands around it is left out; a line in it that names no server is an error: whoever stands below that
+/// one would get another source.
 pub fn edges(text: &str) -> Result<Vec<Edge>, String> {
-    let mut above: Vec<(usize, String)> = Vec::new();
-    let mut edges = Vec::new();
-    for (number, line) in text.lines().enumerate() {
-        let plain = line.split(['[', '#', '<']).next().unwrap_or_default().trim_end();
-        let name = plain.trim_start().trim_start_matches(['+', '-']).trim_start();
-        let signed = plain.trim_start().starts_with(['+', '-']);
-        let is_server = !name.contains(char::is_whitespace) && name.parse::<Address>().is_ok();
-        match (name.is_empty(), is_server, signed) {
-            (false, true, _) => {}
-            (false, false, true) => return Err(format!("line {}: `{name}` is no HOST:PORT", number + 1)),
-            _ => continue,
+    let mut above: Vec<(usize, &str)> = Vec::new();
+    let (mut edges, mut names, mut indent) = (Vec::new(), BTreeSet::new(), None);
+    let text = text.replace("\r\n", "\n");
+    for (number, line) in text.split(['\n', '\r']).enumerate() {
+        let wrong = |why: String| format!("line {}: {why}", number + 1);
+        let Some(Line { front, signed, name }) = Line::read(line).map_err(wrong)? else { continue };
+        let is_tab = |c: char| c == '\t';
+        if front.chars().any(|c| *indent.get_or_insert(is_tab(c)) != is_tab(c)) {
+            return Err(wrong(
+                "tabs and spaces are mixed, so how far in it stands is not clear: use one of them".into(),
+            ));
+        }
+        if !names.insert(name) {
+            return Err(wrong(format!("{name} stands there twice")));
         }
         // The sign stands where the name of a line without one would.
-        let depth = plain.chars().take_while(|c| c.is_whitespace()).count() + usize::from(signed);
+        let depth = front.chars().count() + usize::from(signed);
         above.retain(|(other, _)| *other < depth);
-        if let Some((_, source)) = above.last() {
-            edges.push(Edge { server: name.to_owned(), source: source.clone() });
+        edges.extend(above.last().map(|(_, source)| Edge { server: name.into(), source: (*source).into() }));
+        above.push((depth, name));
+    }
+    match edges.is_empty() {
+        true => Err("there is no tree in it: nobody stands below anybody".into()),
+        false => Ok(edges),
+    }
+}
+
+/// A line that names a server.
+struct Line<'a> {
+    /// The blanks before it.
+    front: &'a str,
+    signed: bool,
+    name: &'a str,
+}
+
+impl<'a> Line<'a> {
+    /// `None`: a remark, a heading, a problem's sentence.
+    fn read(line: &'a str) -> Result<Option<Self>, String> {
+        let (front, rest) = line.split_at(line.len() - line.trim_start().len());
+        let unsigned = rest.trim_start_matches(['+', '-']);
+        let (signed, rest) = (unsigned.len() < rest.len(), unsigned.trim_start());
+        // An IPv6 address begins with a bracket of its own.
+        let own = rest.find("]:").filter(|_| rest.starts_with('[')).unwrap_or(0);
+        let name = rest[..rest[own..].find(['[', '#', '<']).map_or(rest.len(), |end| own + end)].trim_end();
+        match name.parse::<Address>() {
+            Ok(_) => Ok(Some(Self { front, signed, name })),
+            Err(_) if name.is_empty() => Ok(None),
+            Err(_) if !signed && is_prose(name, front.is_empty()) => Ok(None),
+            Err(why) => Err(why.to_string()),
         }
-        above.push((depth, name.to_owned()));
     }
-    let mut names: Vec<&str> = edges.iter().map(|edge| edge.server.as_str()).collect();
-    names.sort_unstable();
-    match names.windows(2).find(|pair| pair[0] == pair[1]) {
-        Some(pair) => Err(format!("{} stands there twice", pair[0])),
-        None if edges.is_empty() => Err("there is no tree in it: nobody stands below anybody".into()),
-        None => Ok(edges),
-    }
+}
+
+/// Whether these are words about the tree, or the rest of a line that a terminal folded.
+fn is_prose(text: &str, is_at_the_margin: bool) -> bool {
+    let first = text.split_once(char::is_whitespace).map(|(first, _)| first);
+    text.ends_with(']') || first.is_some_and(|first| is_at_the_margin || first.parse::<Address>().is_err())
 }
 
 /// A file, or the standard input.
 pub fn read(file: &str) -> Result<String, CliError> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let read = match file {
-        "-" => std::io::stdin().read_to_string(&mut text).map(drop),
-        file => std::fs::read_to_string(file).map(|read| text = read),
+        "-" => std::io::stdin().read_to_end(&mut bytes).map(drop),
+        file => std::fs::read(file).map(|read| bytes = read),
     };
     read.map_err(|error| CliError::usage(format!("{file} cannot be read: {error}")))?;
-    Ok(text)
+    Ok(as_text(bytes))
+}
+
+/// However an editor saved it. Names of servers are ASCII: a remark in another encoding does no harm.
+fn as_text(bytes: Vec<u8>) -> String {
+    String::from_utf8_lossy(&pem::plain(bytes)).into_owned()
 }
 
 /// The tree of now, as somebody changed it in his editor.
@@ -66,7 +107,7 @@ pub fn edited(cluster: &pb::Cluster) -> Result<String, CliError> {
     let editor = editor.unwrap_or_else(|| "vi".into());
     // It may have arguments of its own.
     let status = Command::new("sh").arg("-c").arg(format!("{editor} \"$1\"")).arg("sh").arg(&file).status();
-    let text = std::fs::read_to_string(&file);
+    let text = std::fs::read(&file).map(as_text);
     let _ = std::fs::remove_file(&file);
     match status.map_err(|error| failed("no editor could be started", error))?.success() {
         true => text.map_err(|error| failed("the tree cannot be read again", error)),
@@ -154,9 +195,32 @@ mod tests {
         for (text, why) in [
             ("db1:3306\n+ db2:3306\n+ db2:3306\n", "twice"),
             ("db1:3306\n+ db 2\n", "line 2"),
+            ("db1:3306\n  db2\n    db3:3306\n", "line 2"),
+            ("db1\n+ db2:3306\n  + db3:3306\n", "line 1"),
+            ("db1:3306\n    db2:3306\n\tdb3:3306\n", "line 3: tabs and spaces"),
+            ("db1:3306\n+ db2:3306\n  + db1:3306\n", "twice"),
             ("", "no tree"),
         ] {
             assert!(read(text).unwrap_err().contains(why), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_tree_means_the_same_however_it_was_saved() {
+        let plain = "[::1]:3306 [0s,ok]\n+ db2:3306 [0s,ok]\n  + db3:3306 # Zürich\n";
+        let wanted = read(plain).unwrap();
+        assert_eq!(wanted[0], ("db2:3306".to_owned(), "[::1]:3306".to_owned()));
+        let marked = format!("\u{feff}{plain}");
+        for bytes in [
+            marked.clone().into_bytes(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            plain.chars().map(|c| c as u8).collect(),
+            plain.replace('\n', "\r\n").into_bytes(),
+            plain.replace('\n', "\r").into_bytes(),
+            plain.replace("  +", "\t+").into_bytes(),
+            plain.replace(' ', "\u{a0}").into_bytes(),
+        ] {
+            assert_eq!(read(&as_text(bytes.clone())).as_ref(), Ok(&wanted), "{bytes:?}");
         }
     }
 }
