@@ -1,7 +1,6 @@
 //! Service `Arrange`: wishes, and the operations that carry them out.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use tokio::sync::Mutex;
 use tonic::Status;
 
 use super::{
@@ -14,19 +13,22 @@ use super::{
 };
 use crate::{
     core::{
-        plan::arrange::{self, Ask, Fleet, Want},
+        plan::arrange::{
+            self, Ask, Want,
+            wish::{self, Reading, Wish as Resolved},
+        },
         refusal::Refusal,
-        replicated::{Change, Outcome, State, command::StartOperation},
+        replicated::{Change, Outcome, State},
     },
-    model::{
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
+    model::server::{ClusterId, ServerId},
     proto::v1::{
         self as pb, arrange_client::ArrangeClient, arrange_request::Wish, arrange_server,
         list_errant_response::Transaction,
     },
 };
+
+/// Held from a plan to its commit, so that the next plan knows of it: two that each leave enough ackers may leave none together.
+static PLANNING: Mutex<()> = Mutex::const_new(());
 
 /// The service.
 pub struct Arrange {
@@ -59,10 +61,12 @@ async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb
     }
     let wish = input.wish.ok_or_else(|| bad_field("wish", "say what is wished"))?;
     let (cluster, ask) = dispatcher.look(|state| Names::of(state).ask(wish))?;
+    let mut reading = dispatcher.look(|state| found(state.find_cluster(&cluster.0)).map(Reading::begin))?;
     // What was seen a moment ago may be from before the last operation.
-    let facts = dispatcher.backend.facts(&cluster).await;
+    reading.facts = dispatcher.backend.facts(&cluster).await;
+    let _turn = PLANNING.lock().await;
     let (start, notes) =
-        dispatcher.look(|state| start(state, &cluster, &ask, &facts)).map_err(|why| refused(&why))?;
+        dispatcher.look(|state| wish::start(state, &reading, &ask)).map_err(|why| refused(&why))?;
     let as_planned = pb::Operation { notes, ..dispatcher.look(|state| planned(state, &start)) };
     if start.stages.is_empty() {
         return Ok(as_planned);
@@ -74,58 +78,6 @@ async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb
         true => Ok(as_planned),
         false => operation_of(&dispatcher, effect.index),
     }
-}
-
-fn start(
-    state: &State,
-    cluster: &ClusterId,
-    ask: &Resolved,
-    facts: &BTreeMap<ServerId, ServerFacts>,
-) -> Result<(StartOperation, Vec<String>), Refusal> {
-    let cluster = state.find_cluster(&cluster.0)?;
-    let fleet = Fleet::new(cluster, facts).as_they_say().by(state);
-    let (plan, wish) = match ask {
-        Resolved::Edges(ask) => {
-            let (edges, wish) = arrange::ask::edges(state, &fleet, ask)?;
-            (arrange::plan(&fleet, &edges)?, wish)
-        }
-        Resolved::Tend(server, want) => arrange::chores::plan(state, &fleet, server, want)?,
-        Resolved::Detach(servers) => {
-            let words = format!("detach {}", arrange::ask::names(&fleet, servers));
-            (arrange::apart::plan(&fleet, servers)?, words)
-        }
-        Resolved::SemiSync(0) => (arrange::acks::plan(&fleet, 0)?, "switch semi-sync off".to_owned()),
-        Resolved::SemiSync(acks) => {
-            (arrange::acks::plan(&fleet, *acks)?, format!("semi-sync with {acks} acknowledgements"))
-        }
-    };
-    let drained = match ask {
-        Resolved::Edges(Ask::Drain { servers }) => servers.iter().cloned().collect(),
-        _ => BTreeSet::new(),
-    };
-    let notes = arrange::notes::of(&fleet, &plan);
-    let start = StartOperation {
-        cluster: cluster.id.clone(),
-        epoch: cluster.epoch,
-        wish,
-        stages: plan.stages,
-        through: plan.through,
-        drained,
-        each: false,
-    };
-    Ok((start, notes))
-}
-
-/// A wish with its names resolved.
-enum Resolved {
-    /// Who is to follow whom.
-    Edges(Ask),
-    /// What one server is to do.
-    Tend(ServerId, Want),
-    /// Who is to follow nobody.
-    Detach(Vec<ServerId>),
-    /// How many acknowledgements a commit is to wait for.
-    SemiSync(u32),
 }
 
 fn want(want: pb::arrange_request::tend::Want) -> Want {
@@ -190,6 +142,9 @@ impl<'a> Names<'a> {
             }
             Wish::Tree(tree) => {
                 check_length(tree.edges.len())?;
+                if !tree.cluster.is_empty() {
+                    self.cluster = Some(&found(self.state.find_cluster(&tree.cluster))?.id);
+                }
                 let each = tree.edges.iter().map(|e| Ok((self.server(&e.server)?, self.server(&e.source)?)));
                 Ask::Tree { edges: each.collect::<Result<_, Status>>()? }
             }

@@ -308,6 +308,7 @@ pub fn operation(o: &pb::Operation) -> Value {
         })),
         "left": all(&o.left, |l| json!({"server": l.server, "why": l.why})),
         "notes": o.notes,
+        "agreed": all(&o.agreed, |a| json!({"code": a.code, "server": a.server, "nodes": a.nodes})),
     })
 }
 

@@ -13,5 +13,7 @@ pub mod outside;
 pub mod place;
 pub mod preview;
 pub mod rejoin;
+pub mod revoked;
 pub mod second_step;
+pub mod starved;
 pub mod witness;

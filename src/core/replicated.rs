@@ -13,7 +13,7 @@ pub mod state;
 pub use self::{
     audit::{AuditEntry, EventKind},
     command::{Change, Command, Outcome},
-    operation::{Course, Deed, Job, Operation},
+    operation::{Agreement, Course, Deed, Job, Operation},
     recovery::{Decision, Ending, Kind, Phase, Recovery, StepRecord},
     state::State,
 };

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    core::structure::Target,
+    core::structure::{Member, Target},
     model::{
         address::Address,
         claim::Claim,
@@ -35,6 +35,15 @@ impl SourceOptions {
     pub fn of(source: &Address, policy: &Policy) -> Self {
         let (heartbeat_ms, connect_retry_s) = (policy.heartbeat_ms, policy.connect_retry_s);
         Self { source: source.clone(), heartbeat_ms, connect_retry_s, gtid_slave_pos: None }
+    }
+
+    /// The same for a member. A binlog server counts in whole seconds, and would send no heartbeat at all for less.
+    pub fn to(source: &Member, policy: &Policy) -> Self {
+        let mut options = Self::of(&source.address, policy);
+        if source.is_binlog_server() {
+            options.heartbeat_ms = options.heartbeat_ms.next_multiple_of(1_000);
+        }
+        options
     }
 }
 
@@ -363,6 +372,17 @@ pub struct Step {
     pub target: Target,
     /// What.
     pub action: Action,
+    /// Its readings leave out counters, marks and what holds writes off: on MariaDB those are two thirds of a reading's time, and a
+    /// move reads eight times.
+    #[serde(skip)]
+    pub brief: bool,
+}
+
+impl Step {
+    /// With whole readings.
+    pub fn new(target: Target, action: Action) -> Self {
+        Self { target, action, brief: false }
+    }
 }
 
 impl fmt::Display for Step {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::{
     address::Address,
     facts::{Channel, ServerFacts},
-    server::{ClusterId, Flavor, Identity, ServerId},
+    server::{ClusterId, Flavor, Identity, ServerId, names_a_binlog_server},
     sinks::Untold,
 };
 
@@ -160,6 +160,11 @@ impl Member {
     pub fn target(&self) -> Target {
         Target { server: self.server.clone(), identity: self.identity.clone(), address: self.address.clone() }
     }
+
+    /// Whether it only keeps and serves binlogs.
+    pub fn is_binlog_server(&self) -> bool {
+        names_a_binlog_server(&self.version)
+    }
 }
 
 /// A replication topology under Quorate's care.
@@ -257,6 +262,12 @@ impl Cluster {
     /// Direct replicas of `source`, as committed.
     pub fn replicas_of<'a>(&'a self, source: &'a ServerId) -> impl Iterator<Item = &'a Member> {
         self.members.values().filter(move |m| m.source.as_ref() == Some(source))
+    }
+
+    /// The replica of `primary` from which a member of the second tier replicates; `None` for any other member.
+    pub fn between(&self, primary: &ServerId, member: &Member) -> Option<&Member> {
+        let source = self.members.get(member.source.as_ref().filter(|_| member.server != *primary)?)?;
+        (source.server != *primary && source.source.as_ref() == Some(primary)).then_some(source)
     }
 
     /// The channel by which a member with several sources belongs here, is judged and shown: the one from the primary, else from

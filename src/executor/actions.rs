@@ -1,6 +1,7 @@
 //! What each action is in SQL. One function an action; the order of its statements is the recipe.
 
 mod apply;
+mod binlog_server;
 mod coordinates;
 mod events;
 mod fence;
@@ -25,6 +26,9 @@ pub(super) async fn run(run: &mut Run<'_>, action: &Action) -> StepEnd {
 }
 
 async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEnd, StepEnd> {
+    if run.profile()?.version.is_binlog_server() {
+        return binlog_server::perform(run, action).await;
+    }
     match action {
         Action::StopReceiver { channel } => receiver::stop(run, channel).await,
         Action::StartReceiver { channel } => receiver::start(run, channel).await,

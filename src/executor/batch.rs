@@ -27,6 +27,7 @@ pub(super) struct Run<'a> {
     pulse: &'a Pulse,
     target: &'a Target,
     action: &'a Action,
+    brief: bool,
     /// When the step must have ended.
     pub(super) until: Instant,
     /// Whether a statement of this step changed anything.
@@ -66,14 +67,15 @@ impl<'a> Run<'a> {
         step: &'a Step,
         until: Instant,
     ) -> Self {
-        let (target, action) = (&step.target, &step.action);
+        let (target, action, brief) = (&step.target, &step.action, step.brief);
         let (changed, notes, held_off) = (false, Vec::new(), None);
-        Self { lent, options, permit, pulse, target, action, until, changed, notes, held_off }
+        Self { lent, options, permit, pulse, target, action, brief, until, changed, notes, held_off }
     }
 
     /// Whether this step prepares a choice that rests on the server's being writable once it is opened.
     fn asks_for_opening(&self) -> bool {
-        matches!(self.action, Action::StopReceiver { .. } | Action::ReadFacts | Action::Drain { .. })
+        !self.brief
+            && matches!(self.action, Action::StopReceiver { .. } | Action::ReadFacts | Action::Drain { .. })
     }
 
     /// Whether the last reading found writes held off.
@@ -223,7 +225,7 @@ impl<'a> Run<'a> {
 
     /// The facts, and what each statement answered.
     async fn guarded(&mut self, statements: &[String]) -> Result<(ServerFacts, Vec<ResultSet>), Stopped> {
-        let facts_sql = self.lent.inner.reader.sql();
+        let facts_sql = self.lent.inner.reader.sql(self.brief);
         let lead = self.lead();
         let mut sql = lead.join("; ");
         for statement in statements {
@@ -250,7 +252,7 @@ impl<'a> Run<'a> {
             Some(_) => Ok((self.read().await?, answers_of(&mut sets, lead.len(), statements.len()).0)),
             None => {
                 let (answers, read) = answers_of(&mut sets, lead.len(), statements.len());
-                let facts = self.lent.inner.reader.parse(&read);
+                let facts = self.lent.inner.reader.parse(&read, self.brief);
                 let facts = facts.map_err(|error| self.unknown(error.to_string()))?;
                 if let Some(opened) = self.lent.inner.opened.as_mut() {
                     opened.executed = Some(facts.executed.clone());
@@ -278,7 +280,8 @@ impl<'a> Run<'a> {
         self.look(&[]).await
     }
 
-    async fn read(&mut self) -> Result<ServerFacts, StepEnd> {
+    /// Reads the facts by themselves, whoever answers.
+    pub(super) async fn read(&mut self) -> Result<ServerFacts, StepEnd> {
         let within = self.left();
         let inner = &mut *self.lent.inner;
         let Some(opened) = inner.opened.as_mut() else {

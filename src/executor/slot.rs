@@ -214,8 +214,11 @@ impl Slot {
             std::mem::replace(&mut session, better).close().await;
         }
         *self.line.lock().expect(NOT_POISONED) = Some(session.line());
-        let sets = session.run(&options.marks().take(options.node), PING_WITHIN).await?;
-        let predecessor = mark::holder(&sets);
+        let predecessor = match session.version().is_binlog_server() {
+            // It has no locks, so no mark.
+            true => None,
+            false => mark::holder(&session.run(&options.marks().take(options.node), PING_WITHIN).await?),
+        };
         if inner.reader.profile().is_none() {
             inner.reader = FactsReader::new(&options.account.user);
         }

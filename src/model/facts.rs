@@ -45,7 +45,7 @@ pub struct ServerFacts {
     pub gtid_on: bool,
     /// MySQL: `@@gtid_executed`. MariaDB: `@@gtid_binlog_state` merged with `@@gtid_slave_pos`.
     pub executed: GtidSet,
-    /// MySQL: `@@gtid_purged`. MariaDB: `None` (see `binlog_first_pos` when it comes).
+    /// MySQL: `@@gtid_purged`. MariaDB: what stood before its oldest binlog; inventory only.
     pub purged: Option<GtidSet>,
     /// `@@log_bin`.
     pub log_bin: bool,
@@ -89,6 +89,12 @@ impl ServerFacts {
             all.merge(&channel.received);
         }
         all
+    }
+
+    /// What a replica that holds `held` would ask it for, and it has purged; `None` where nothing is known to be so.
+    pub fn has_purged_for(&self, held: &GtidSet) -> Option<GtidSet> {
+        let purged = self.purged.as_ref()?;
+        Some(purged.subtract(held).subtract(&purged.passed_at(held))).filter(|gone| !gone.is_empty())
     }
 
     /// The channel of this name.

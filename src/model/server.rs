@@ -146,6 +146,17 @@ impl Version {
     pub fn at_least(&self, number: (u16, u16, u16)) -> bool {
         self.number >= number
     }
+
+    /// See [`names_a_binlog_server`].
+    pub fn is_binlog_server(&self) -> bool {
+        names_a_binlog_server(&self.text)
+    }
+}
+
+/// Whether a version is that of MaxScale's `binlogrouter`, which keeps the binlogs of a MariaDB server, serves them by GTID, and holds
+/// no data. The numbers before the word are those of its oldest server.
+pub fn names_a_binlog_server(version: &str) -> bool {
+    version.contains("-BinlogRouter")
 }
 
 /// A version text without three leading numbers.

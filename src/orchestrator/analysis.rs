@@ -9,7 +9,7 @@ use super::{
     fleet,
     instance::{Threads, errant, is_fresh, key, now_ms, timestamp},
 };
-use crate::proto::v1 as pb;
+use crate::{model::server::names_a_binlog_server, proto::v1 as pb};
 
 /// What orchestrator tells by `/api/problems` alone: who is called at night for any line of an analysis is not for these.
 const OF_ONE_REPLICA: [&str; 3] = ["UnreachableReplica", "StoppedReplica", "LaggingReplica"];
@@ -104,8 +104,8 @@ fn around(cluster: &pb::Cluster, member: Option<&pb::Member>, replicas: &[&pb::M
         "AnalyzedInstanceBinlogCoordinates": { "LogFile": "", "LogPos": 0, "Type": 0 },
         "IsFailingToConnectToMaster": member.is_some_and(|member| Threads::of(member).io == 2),
         "IsReplicasDowntimed": !replicas.is_empty() && replicas.iter().all(|replica| replica.downtime.is_some()),
-        "IsBinlogServer": false,
-        "BinlogServerImmediateTopology": false,
+        "IsBinlogServer": member.is_some_and(|member| names_a_binlog_server(&member.version)),
+        "BinlogServerImmediateTopology": !replicas.is_empty() && replicas.iter().all(|replica| names_a_binlog_server(&replica.version)),
         "PseudoGTIDImmediateTopology": false,
         "OracleGTIDImmediateTopology": by_gtid && !is_mariadb,
         "MariaDBGTIDImmediateTopology": by_gtid && is_mariadb,

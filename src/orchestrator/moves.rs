@@ -112,7 +112,7 @@ async fn change(group: &dyn Group, who: (&str, &str), wish: &One) -> Told {
         One::Repoint => {
             let edge = |server| Edge { server, source: address.clone() };
             let edges = replicas(&server).into_iter().map(edge).collect();
-            return many(group, Wish::Tree(Tree { edges })).await;
+            return many(group, Wish::Tree(Tree { edges, cluster: String::new() })).await;
         }
         One::Regroup => return regroup(group, &address).await,
         One::Siblings => return take_siblings(group, &server).await,

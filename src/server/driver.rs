@@ -1,9 +1,11 @@
 //! Carries out what `core::operation` decides, and makes the permits for it (P1). Decides nothing.
 
+mod isolated;
 mod promotion;
 mod sequence;
 
 pub use self::{
+    isolated::demote,
     promotion::{Driven, drive},
     sequence::{Driver, Hindered},
 };

@@ -120,7 +120,7 @@ impl Fencer {
 
     async fn fence(&self, order: StandingOrder) {
         let driver = Driver::new(&self.tools, self.tools.leads().term, Warrant::Fence(order.id));
-        let step = Step { target: order.target.clone(), action: Action::Fence };
+        let step = Step::new(order.target.clone(), Action::Fence);
         let began_ms = self.tools.now_ms();
         let end = match driver.step(step.clone(), ATTEMPT).await {
             Ok(end) => end,

@@ -14,12 +14,11 @@ use crate::{
     core::{
         analysis::observation::{AttemptEnd, Observation},
         replicated::State,
-        step::{Action, Step},
         structure::{Cluster, Target},
     },
-    executor::Permit,
     model::server::{ClusterId, ServerId},
     server::{
+        driver,
         observer::{ObserverHandle, Seen},
         tools::Tools,
     },
@@ -27,8 +26,6 @@ use crate::{
 
 /// How often a majority is asked for.
 const ASK_EVERY: Duration = Duration::from_millis(100);
-/// Bound of one fence.
-const ATTEMPT: Duration = Duration::from_secs(5);
 
 /// Starts it.
 pub fn watch(tools: Tools, observer: ObserverHandle) {
@@ -77,14 +74,13 @@ impl Isolation {
         let Some(primary) = self.tools.read(|state| isolated(state, state.clusters.get(&id)?, &seen)) else {
             return;
         };
-        if let Err(why) = self.tools.ports.servers.open(&primary, ATTEMPT).await {
-            return tracing::warn!(server = %primary.address, why, "it is cut off with this node, and cannot be closed");
+        let server = primary.address.clone();
+        match driver::demote(&self.tools, primary).await {
+            Ok(end) => {
+                tracing::warn!(cluster = %id, %server, %end, "cut off from the others together with a primary: closed it")
+            }
+            Err(why) => tracing::warn!(%server, why, "it is cut off with this node, and cannot be closed"),
         }
-        let index = *self.tools.ports.log.applied().borrow();
-        let permit = Permit::new("isolation", index, self.tools.leads().term, Instant::now(), ATTEMPT);
-        let step = Step { target: primary, action: Action::Fence };
-        let end = self.tools.ports.servers.run(permit, step.clone(), ATTEMPT).await;
-        tracing::warn!(cluster = %id, step = %step, end = %end, "cut off from the others together with a primary: closed it");
     }
 }
 

@@ -45,6 +45,9 @@ pub async fn look(
     let left = || until.saturating_duration_since(Instant::now());
     let options = SessionOptions { login_within: within, ..SessionOptions::new(Purpose::Probe, node) };
     let mut session = Session::open(address, account, &options).await?;
+    if session.version().is_binlog_server() {
+        return of_binlog_server(session, account, left()).await;
+    }
     let asked = SystemTime::now();
     let sets = session.run(&format!("{WHO}; {SETTINGS}"), left()).await?;
     let who = sets.first().and_then(ResultSet::first);
@@ -65,6 +68,30 @@ pub async fn look(
             Some(replication) => login(address, replication, session.offers_tls(), node, left()).await,
             None => Login::Unknown { why: "not tried".to_owned() },
         },
+    };
+    session.close().await;
+    Ok(access)
+}
+
+/// It has neither grants nor settings to tell of, and is never a primary.
+async fn of_binlog_server(
+    mut session: Session,
+    account: &Account,
+    within: Duration,
+) -> Result<Access, SessionError> {
+    let access = Access {
+        flavor: session.flavor(),
+        version: session.version().clone(),
+        account: quoted(&account.user),
+        grants: None,
+        offers_tls: session.offers_tls(),
+        demands_tls: false,
+        channels: channels(&mut session, within).await?,
+        has_events: false,
+        movers: Vec::new(),
+        clock_off_ms: None,
+        settings: Vec::new(),
+        replication: Login::Unknown { why: "not tried at a binlog server".to_owned() },
     };
     session.close().await;
     Ok(access)

@@ -127,7 +127,9 @@ impl Session {
         };
         cut.0 = None;
         line.end.logged_in();
-        let settings = Some(settings(line.greeting.flavor, &line.greeting.version, options));
+        let Greeting { flavor, version, .. } = &line.greeting;
+        // A binlog server has none, and takes one statement at a time.
+        let settings = (!version.is_binlog_server()).then(|| settings(*flavor, version, options));
         Ok(Self { conn: Some(conn), end: line.end, greeting: line.greeting, settings })
     }
 

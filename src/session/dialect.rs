@@ -91,6 +91,8 @@ pub(crate) enum Part {
     Durability,
     /// What the binlog leaves out.
     BinlogFilters,
+    /// What stood before the oldest binlog (MariaDB).
+    Purged,
     /// Scheduled events that run.
     Events,
     /// Marks in the schema `quorate`.
@@ -188,6 +190,9 @@ impl Profile {
             if self.flavor == Flavor::MySql && self.performance_schema {
                 all.push((Part::Keepers, KEEPERS.to_owned()));
             }
+            if self.flavor == Flavor::MariaDb {
+                all.push((Part::Purged, FIRST_EVENTS.to_owned()));
+            }
             all.extend(self.alliance.map(|kind| (Part::Alliance, alliance(kind).to_owned())));
         }
         // A MariaDB server is known by them, where its machine's network card changed.
@@ -195,6 +200,13 @@ impl Profile {
             all.push((Part::Claims, claims(inventory)));
         }
         all.retain(|(part, _)| !self.without.contains(part));
+        all
+    }
+
+    /// The same for a step of the executor, `brief` or not.
+    pub(crate) fn behind_a_step(&self, brief: bool) -> Vec<(Part, String)> {
+        let mut all = self.statements(false);
+        all.retain(|(part, _)| !brief || matches!(part, Part::Variables | Part::Channels | Part::Heartbeats));
         all
     }
 
@@ -323,6 +335,9 @@ fn alliance(kind: AllianceKind) -> &'static str {
 const KEEPERS: &str = "SELECT DISTINCT t.PROCESSLIST_HOST AS host FROM performance_schema.session_connect_attrs a \
     JOIN performance_schema.threads t ON t.PROCESSLIST_ID = a.PROCESSLIST_ID \
     WHERE a.ATTR_NAME='quorate_purpose' AND a.ATTR_VALUE='executor'";
+
+/// Those of the oldest binlog. Its `Gtid_list` is the second, or the third where binlogs are encrypted.
+const FIRST_EVENTS: &str = "SHOW BINLOG EVENTS LIMIT 3";
 
 const MAY_PROCESS: &str = "SELECT COUNT(*) AS transactions FROM information_schema.INNODB_TRX";
 

@@ -1,6 +1,7 @@
 //! Reading a server's facts: which statements in one round trip, and what their answers say.
 
 mod alliance;
+mod binlog_server;
 mod channels;
 mod parse;
 mod recorded;
@@ -71,7 +72,10 @@ impl FactsReader {
         within: Duration,
     ) -> Result<(), SessionError> {
         let known = |p: &Profile| p.flavor == session.flavor() && &p.version == session.version();
-        if !self.profile.as_ref().is_some_and(known) {
+        if session.version().is_binlog_server() {
+            self.profile =
+                Some(Profile::new(session.flavor(), session.version().clone(), &ResultSet::default()));
+        } else if !self.profile.as_ref().is_some_and(known) {
             let sets = session.run(ASK_PROFILE, within).await?;
             let nothing = || SessionError::Protocol("the server gave no answer".to_owned());
             let answer = sets.into_iter().next().ok_or_else(nothing)?;
@@ -87,17 +91,17 @@ impl FactsReader {
     }
 
     /// The statements of a light reading, to be put behind others in one round trip; empty before [`Self::prepare`].
-    pub(crate) fn sql(&self) -> String {
+    pub(crate) fn sql(&self, brief: bool) -> String {
         let Some(profile) = &self.profile else { return String::new() };
-        join(&profile.statements(false))
+        join(&profile.behind_a_step(brief))
     }
 
     /// Reads the answers to [`Self::sql`].
-    pub(crate) fn parse(&self, sets: &[ResultSet]) -> Result<ServerFacts, SessionError> {
+    pub(crate) fn parse(&self, sets: &[ResultSet], brief: bool) -> Result<ServerFacts, SessionError> {
         let Some(profile) = &self.profile else {
             return Err(SessionError::Protocol("facts without a profile".to_owned()));
         };
-        parse::facts(profile, &profile.statements(false), sets)
+        parse::facts(profile, &profile.behind_a_step(brief), sets)
     }
 
     /// Reads the facts, with `inventory` the replicas, dump threads and durability too. One round trip where the
@@ -108,6 +112,9 @@ impl FactsReader {
         inventory: bool,
         within: Duration,
     ) -> Result<Reading, ReadError> {
+        if session.version().is_binlog_server() {
+            return Ok(Reading { facts: binlog_server::read(session, within).await?, lacking: Vec::new() });
+        }
         let deadline = Instant::now() + within;
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut renewed = false;
@@ -125,7 +132,10 @@ impl FactsReader {
                 return Ok(Reading { facts, lacking: self.lacking.clone() });
             };
             let Some((part, sql)) = statements.get(answer.sets.len()) else { return Err(error.into()) };
-            if lacks_privilege(&error) {
+            if *part == Part::Purged {
+                // Somebody may have deleted the file by hand: the server is none the worse for it.
+                profile.without.push(*part);
+            } else if lacks_privilege(&error) {
                 let missing = MissingGrant::of(profile.flavor, *part, sql, &error, &self.user);
                 if matches!(part, Part::Variables | Part::Status | Part::Channels) {
                     return Err(missing.into());

@@ -1,16 +1,14 @@
 //! The first packet of a server, read before any driver sees it: who is there, or why nobody gets in.
 
-use crate::model::server::{Flavor, Version};
+use crate::model::server::{Flavor, Version, names_a_binlog_server};
 
 use super::SessionError;
 
 /// A greeting longer than this is none (those of MySQL 9.7 and MariaDB 10.11 take about 100 bytes).
 pub(super) const GREETING_MAX: usize = 1024;
 
-/// MaxScale says so in its version, whatever it does there. Behind a proxy another server may answer each time, and a binlog server
-/// holds no data.
-const NO_SERVER: &str = "MaxScale answers there, a proxy or binlog server: it could never be promoted, and replicas of a binlog \
-                         server are moved by nobody here until they replicate from a database server";
+/// Behind a proxy another server may answer each time. Binlog routers before 2.5 call themselves so, too, and speak another language.
+const NO_SERVER: &str = "MaxScale answers there as a proxy, or as a binlog router older than 2.5: name the database servers themselves";
 
 /// Bit of a server's capabilities: it speaks TLS.
 const CLIENT_SSL: u16 = 0x0800;
@@ -46,10 +44,11 @@ fn version(rest: &[u8]) -> Result<Greeting, SessionError> {
     let capabilities = rest.get(text.len() + 1 + 13..).and_then(|rest| rest.first_chunk::<2>());
     let tls = capabilities.is_some_and(|bytes| u16::from_le_bytes(*bytes) & CLIENT_SSL != 0);
     let text = String::from_utf8_lossy(text);
-    if text.to_ascii_lowercase().contains("maxscale") {
+    let (lower, is_binlog_server) = (text.to_ascii_lowercase(), names_a_binlog_server(&text));
+    if lower.contains("maxscale") && !is_binlog_server {
         return Err(SessionError::NotMySql(NO_SERVER.to_owned()));
     }
-    let flavor = if text.to_ascii_lowercase().contains("mariadb") { Flavor::MariaDb } else { Flavor::MySql };
+    let flavor = if lower.contains("mariadb") || is_binlog_server { Flavor::MariaDb } else { Flavor::MySql };
     let version = text.parse().map_err(|error| SessionError::NotMySql(format!("{error}")))?;
     Ok(Greeting { flavor, version, tls })
 }
@@ -83,9 +82,12 @@ mod tests {
     }
 
     #[test]
-    fn a_binlog_server_is_no_server() {
-        let router = parse(&packet(b"\x0a5.5.5-10.6.9 22.08.2-maxscale\0rest")).unwrap().unwrap_err();
-        assert!(router.to_string().contains("binlog server"), "{router}");
+    fn maxscale_is_a_server_only_where_it_serves_binlogs() {
+        let proxy = parse(&packet(b"\x0a5.5.5-10.4.32 21.06.17-maxscale\0rest")).unwrap().unwrap_err();
+        assert!(proxy.to_string().contains("as a proxy"), "{proxy}");
+        let router =
+            parse(&packet(b"\x0a5.5.5-10.4.32 21.06.17-maxscale-BinlogRouter\0rest")).unwrap().unwrap();
+        assert_eq!((router.flavor, router.version.is_binlog_server()), (Flavor::MariaDb, true));
     }
 
     #[test]

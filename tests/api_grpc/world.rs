@@ -249,7 +249,7 @@ pub fn considered() -> Vec<Considered> {
 }
 
 pub fn plan_view() -> PlanView {
-    let step = |n, action| Step { target: target(n), action };
+    let step = |n, action| Step::new(target(n), action);
     PlanView {
         old_primary: server(1),
         candidate: Some(server(2)),

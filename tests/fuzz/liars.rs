@@ -114,10 +114,10 @@ async fn what_a_peer_is_not_believed_has_a_name() {
         "message length too large",
     );
 
-    let step = Step {
-        target: Target { server: server(1), identity: identity(1), address: Address::new("x", 1) },
-        action: Action::Fence,
-    };
+    let step = Step::new(
+        Target { server: server(1), identity: identity(1), address: Address::new("x", 1) },
+        Action::Fence,
+    );
     let delegate = |step_bytes: Vec<u8>, recovery| DelegateRequest {
         recovery,
         term: u64::MAX,
@@ -172,10 +172,10 @@ async fn a_node_that_speaks_for_another_makes_no_majority() {
     assert!(marks.contains("does not decode"), "{marks}");
     let submitted = peers.submit(2, Change::Tick, "b".into(), None).await.unwrap_err();
     assert!(submitted.contains("does not decode"), "{submitted}");
-    let step = Step {
-        target: Target { server: server(1), identity: identity(1), address: Address::new("x", 1) },
-        action: Action::Fence,
-    };
+    let step = Step::new(
+        Target { server: server(1), identity: identity(1), address: Address::new("x", 1) },
+        Action::Fence,
+    );
     let end = peers
         .delegate(2, Delegation { recovery: 1, term: 1, step, within: Duration::from_secs(1) })
         .await
@@ -191,10 +191,10 @@ fn spoilt_calls_of_a_peer_end_with_a_name() {
     let group = runtime.block_on(Group::start());
     let two = group.two.incarnation().to_owned();
     let verdict = encode(&dead(2, &two, 7, "c1"));
-    let step = Step {
-        target: Target { server: server(1), identity: identity(1), address: Address::new("x", 1) },
-        action: Action::Fence,
-    };
+    let step = Step::new(
+        Target { server: server(1), identity: identity(1), address: Address::new("x", 1) },
+        Action::Fence,
+    );
     let step = encode(&step);
     let change = encode(&Change::SetAlias { cluster: ClusterId("c1".into()), alias: Some("orders".into()) });
     proptest!(cases(120), |(call in 0..7_usize, a in odd_number(), b in odd_number(), text in odd_text(), spoils in spoils())| {

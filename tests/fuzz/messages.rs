@@ -67,7 +67,7 @@ fn verdicts(draws: &[Draw]) -> Vec<Verdict> {
 
 fn step() -> Step {
     let until = GtidSet::parse(Flavor::MySql, "00000000-0000-0000-0000-000000000001:1-9").unwrap();
-    Step { target: world::stranger(), action: Action::Drain { channel: "c".into(), until } }
+    Step::new(world::stranger(), Action::Drain { channel: "c".into(), until })
 }
 
 proptest! {

@@ -235,7 +235,7 @@ async fn step(script: Script, identity: Identity, action: Action) -> StepEnd {
         nodes: vec![1, 2, 3],
     });
     let deadline = WITHIN / 2;
-    let step = Step { target: Target { server: ServerId("s".into()), identity, address }, action };
+    let step = Step::new(Target { server: ServerId("s".into()), identity, address }, action);
     let ends = async {
         if let Err(why) = executor.open(&step.target, deadline).await {
             return StepEnd::Refused { why };

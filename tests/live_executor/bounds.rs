@@ -39,7 +39,7 @@ async fn an_expired_permit_sends_nothing(install: Install) {
     for _ in 0..2 {
         // Confirmed behind the session that is there the second time: nothing speaks against it but its time.
         let expired = Permit { expires: Instant::now(), ..permit() };
-        let step = Step { target: target.clone(), action: Action::Fence };
+        let step = Step::new(target.clone(), Action::Fence);
         let end = executor.run(&expired, &step, PATIENCE).await;
         let why = end.to_string();
         assert!(matches!(end, StepEnd::Refused { .. }) && why.contains("expired"), "{end}");
@@ -58,7 +58,7 @@ async fn a_permit_from_before_a_pause_sends_nothing(install: Install) {
     let pulse = executor.pulse();
     pulse.beat(false);
     let before = permit();
-    let step = Step { target: target.clone(), action: Action::Fence };
+    let step = Step::new(target.clone(), Action::Fence);
     for open in [false, true] {
         // What is confirmed after the pause allows reading, and leaves a session open for the second time.
         pulse.beat(true);
@@ -83,7 +83,7 @@ async fn a_permit_from_before_a_pause_sends_nothing(install: Install) {
 async fn a_session_younger_than_the_permit_sends_nothing(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
-    let step = Step { target: server.target().await, action: Action::Fence };
+    let step = Step::new(server.target().await, Action::Fence);
     let before = permit();
     let end = executor.run(&before, &step, PATIENCE).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("no session")), "{end}");
@@ -101,7 +101,7 @@ async fn a_frozen_server_ends_unknown_and_the_session_is_dropped(install: Instal
     let target = server.target().await;
     done(run(&executor, &target, Action::ReadFacts).await);
     server.freeze();
-    let step = Step { target: target.clone(), action: Action::MakeReadOnly { lock_wait_s: 1 } };
+    let step = Step::new(target.clone(), Action::MakeReadOnly { lock_wait_s: 1 });
     let end = run_within(&executor, &step, Duration::from_millis(300)).await;
     assert!(matches!(end, StepEnd::Unknown { .. }), "{end}");
     // No session is left, and a new one cannot be had: nothing is sent.
@@ -122,7 +122,7 @@ async fn a_fence_sent_to_a_frozen_server_lands_when_it_thaws(install: Install) {
     let target = server.target().await;
     done(run(&executor, &target, Action::ReadFacts).await);
     server.freeze();
-    let step = Step { target: target.clone(), action: Action::Fence };
+    let step = Step::new(target.clone(), Action::Fence);
     let end = run_within(&executor, &step, Duration::from_millis(100)).await;
     let thawed = Instant::now();
     server.thaw();
@@ -173,7 +173,7 @@ async fn a_silent_source_does_not_hold_a_stop_beyond_its_deadline(install: Insta
     let target = replica.target().await;
     done(run(&executor, &target, Action::ReadFacts).await);
     primary.freeze();
-    let stop = Step { target: target.clone(), action: Action::StopReceiver { channel: channel() } };
+    let stop = Step::new(target.clone(), Action::StopReceiver { channel: channel() });
     let end = run_within(&executor, &stop, PATIENCE).await;
     primary.thaw();
     assert!(end.is_done(), "{end}");

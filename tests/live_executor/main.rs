@@ -84,7 +84,7 @@ async fn since(executor: &Executor, target: &Target) -> Instant {
 }
 
 async fn run(executor: &Executor, target: &Target, action: Action) -> StepEnd {
-    let step = Step { target: target.clone(), action };
+    let step = Step::new(target.clone(), action);
     let end = run_within(executor, &step, PATIENCE).await;
     assert!(!format!("{end:?} {end}").contains("canary"), "a secret in the end of a step");
     end

@@ -98,7 +98,7 @@ async fn a_source_that_lets_nobody_in_is_unknown_and_mended_by_the_next_try(inst
         semi_sync_replica: None,
         wait: true,
     };
-    let step = Step { target: target.clone(), action };
+    let step = Step::new(target.clone(), action);
     let wrong = Executor::new(options("canary-wrong"));
     let end = run_within(&wrong, &step, Duration::from_secs(3)).await;
     eprintln!("{end}");

@@ -141,7 +141,7 @@ async fn a_drain_ends_unknown_in_time_and_refused_by_an_error(install: Install) 
     holder.query_drop("SELECT * FROM app.t WHERE id=100 LOCK IN SHARE MODE").await.expect("lock");
     primary.sql("UPDATE app.t SET v=2 WHERE id=100").await;
     let goal = primary.facts().await.executed;
-    let step = Step { target: target.clone(), action: drain(&goal) };
+    let step = Step::new(target.clone(), drain(&goal));
     let end = run_within(&executor, &step, Duration::from_millis(600)).await;
     eprintln!("{end}");
     assert!(matches!(end, StepEnd::Unknown { .. }), "{end}");
@@ -209,7 +209,7 @@ async fn pointing_elsewhere_keeps_what_a_slow_applier_has_before_it(install: Ins
         semi_sync_replica: None,
         wait: false,
     };
-    let step = Step { target: target.clone(), action };
+    let step = Step::new(target.clone(), action);
     let end = run_within(&executor, &step, Duration::from_secs(2)).await;
     eprintln!("{end}");
     match install.flavor {

@@ -84,7 +84,7 @@ async fn a_receiver_that_was_stopped_is_not_started_by_another_node(install: Ins
     for _ in 0..5 {
         let (executor, other) = (executor(1), executor(2));
         executor.prepare(&target);
-        let start = Step { target: target.clone(), action: Action::StartReceiver { channel: channel() } };
+        let start = Step::new(target.clone(), Action::StartReceiver { channel: channel() });
         done(run(&other, &target, start.action.clone()).await);
         // What it may was confirmed now, and is not confirmed again: it leads no more.
         let permit = permit();
@@ -114,7 +114,7 @@ async fn a_receiver_that_was_started_is_not_stopped_by_another_node(install: Ins
     for action in again {
         let (executor, other) = (executor(1), executor(2));
         executor.prepare(&target);
-        let stop = Step { target: target.clone(), action: Action::StopReceiver { channel: channel() } };
+        let stop = Step::new(target.clone(), Action::StopReceiver { channel: channel() });
         done(run(&other, &target, stop.action.clone()).await);
         let permit = permit();
         let at_it =
@@ -159,7 +159,7 @@ async fn a_session_that_took_its_mark_behind_the_permit_is_not_covered_by_it(ins
     let permit = permit();
     earlier.forget(&target.server);
     server.until("it has the mark", marked, |now| now.is_some_and(|now| now != first)).await;
-    let step = Step { target: target.clone(), action: make_writable(install.flavor) };
+    let step = Step::new(target.clone(), make_writable(install.flavor));
     let end = later.run(&permit, &step, PATIENCE).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("younger than its permit")), "{end}");
     done(run(&later, &target, make_writable(install.flavor)).await);

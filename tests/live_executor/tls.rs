@@ -68,7 +68,7 @@ async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install)
     // What is demanded is never given up.
     let mut options = options(1);
     options.channels.wish = ReplicationTls::Required;
-    let step = Step { target: target.clone(), action: pointed_at(&without) };
+    let step = Step::new(target.clone(), pointed_at(&without));
     let end = run_within(&Executor::new(options), &step, Duration::from_secs(3)).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("offers no TLS")), "{end}");
 }

@@ -443,7 +443,7 @@ impl Play<'_> {
         let action: Action =
             crate::action(self.stage.flavor, deed, |to| self.server(to).as_source(), &self.executed);
         let executor = self.executors.entry(node).or_insert_with(|| executor(node));
-        let (step, within) = (Step { target, action }, Duration::from_millis(within_ms));
+        let (step, within) = (Step::new(target, action), Duration::from_millis(within_ms));
         let end = match executor.open(&step.target, within).await {
             Ok(_) => {
                 let permit = Permit::new("r1", 7, 1, Instant::now(), 4 * PATIENCE);

@@ -289,7 +289,7 @@ impl OnSim {
             address: spec.address.clone(),
         };
         let action = self.action(deed);
-        let end = self.run_step(at, node, &Step { target, action }, within_ms);
+        let end = self.run_step(at, node, &Step::new(target, action), within_ms);
         let words = match line {
             Line::StepEnds(..) => crate::seen::kind(&end).to_owned(),
             _ => self.names.end(&end),

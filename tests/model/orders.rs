@@ -54,7 +54,7 @@ impl World {
         origin: Origin,
         deadline_ms: u64,
     ) {
-        let step = Step { target: order.target.clone(), action };
+        let step = Step::new(order.target.clone(), action);
         self.flights.push(Flight {
             node,
             server: samples::number(&order.target.server),

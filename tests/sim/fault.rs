@@ -364,7 +364,7 @@ impl World {
     }
 
     /// A person starts a receiver again that he stopped; while a recovery runs he waits: it may rest on that receiver standing.
-    fn person_starts_receiver(&mut self, no: ServerNo) {
+    pub fn person_starts_receiver(&mut self, no: ServerNo) {
         let busy = self.group.state.clusters.values().any(|cluster| cluster.slot.is_some());
         if busy {
             self.after(PERSON_WAITS_MS, move |world| world.person_starts_receiver(no));

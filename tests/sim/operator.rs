@@ -3,10 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate::{
-    core::replicated::{
-        Change, Kind, Outcome,
-        command::{AckScope, StartRecovery},
-        recovery::Waiver,
+    core::{
+        plan::revoked,
+        replicated::{
+            Change, Kind, Outcome,
+            command::{AckScope, StartRecovery},
+            recovery::Waiver,
+        },
     },
     server::{
         actors::Actors,
@@ -142,8 +145,8 @@ async fn role_change(sim: &Sim, actors: &Actors, kind: Kind, request: &str) -> R
             epoch: cluster.epoch,
             generation: cluster.generation,
             subject: cluster.primary.clone()?,
+            revoked: revoked::by_verdicts(cluster, &evidence),
             evidence,
-            revoked: start::revoked(cluster),
             semi_sync: start::semi_sync(cluster),
             waived,
             to: None,

@@ -1,11 +1,14 @@
 //! Identities that change (P11): another server answers at an address, or two have exchanged theirs; for a while, and then
 //! each stands again where it did. Clients may not write to a stranger: it is read-only, and acknowledges nothing.
 
-use quorate::model::server::{Flavor, Identity};
+use quorate::{
+    core::plan::rejoin::SOURCE_REFUSES,
+    model::server::{Flavor, Identity},
+};
 
 use super::{
     fault::{Undo, Who},
-    fleet::{ChangeSource, Config, ServerNo, ServerSpec, SimServer},
+    fleet::{ChangeSource, Config, ServerNo, ServerSpec, SimServer, channel::Channel},
     world::World,
 };
 
@@ -80,6 +83,7 @@ impl World {
         self.came(&[no]);
         Some(Box::new(move |world| {
             drop(world.fleet.put_in(no, before, world.now));
+            world.start_whom_it_refused(no);
             world.left(&[no])
         }))
     }
@@ -98,6 +102,20 @@ impl World {
             world.fleet.swap(a, b, world.now);
             world.left(&[a, b])
         }))
+    }
+
+    /// A receiver that the stranger refused stands for good, and is shown as broken: whoever brings the right server back starts it.
+    fn start_whom_it_refused(&mut self, source: ServerNo) {
+        let address = self.fleet.server(source).spec.address.clone();
+        let was_refused = |channel: &Channel| {
+            let error = channel.receiver_error.as_ref();
+            channel.options.source == address && error.is_some_and(|(code, _)| SOURCE_REFUSES.contains(code))
+        };
+        for no in (0..self.fleet.servers().len()).map(ServerNo) {
+            if self.fleet.server(no).channels.iter().any(was_refused) {
+                self.person_starts_receiver(no);
+            }
+        }
     }
 
     fn stranger(&self, no: ServerNo, twin: ServerNo, guise: Guise) -> SimServer {

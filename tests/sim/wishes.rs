@@ -1,19 +1,20 @@
 //! People move replicas about while things go wrong. Drawn by a generator of their own, like backups: the seeds that get none mean
 //! what they meant without this file, and those of bare stories get none.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::{
     core::{
-        plan::arrange::{self, Ask, Fleet},
+        plan::arrange::{
+            Ask,
+            wish::{self, Reading},
+        },
         refusal::Refusal,
-        replicated::{Change, State, command::StartOperation},
+        replicated::Change,
+        structure::Cluster,
     },
-    model::{
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
+    model::server::{ClusterId, ServerId},
     server::actors::Actors,
 };
 
@@ -74,51 +75,27 @@ pub fn wishes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)> {
 
 /// The operation that a wish asks for, planned as the API plans it; `None` where all is as wished.
 pub async fn planned(actors: &Actors, cluster: &ClusterId, wish: Wish) -> Result<Option<Change>, Refusal> {
-    let members = actors.tools.read(|state| {
-        let found = state.clusters.get(cluster).into_iter();
-        found.flat_map(|cluster| cluster.members.values().cloned()).collect::<Vec<_>>()
-    });
-    let read = members.into_iter().map(|member| async move {
+    let cluster = actors.tools.read(|state| state.find_cluster(&cluster.0).cloned())?;
+    let mut reading = Reading::begin(&cluster);
+    let read = cluster.members.values().map(|member| async move {
         let said = actors.tools.within(READ, actors.tools.ports.servers.read(&member.address)).await?.ok()?;
-        member.identity.matches(&said.identity).then_some((member.server, said))
+        member.identity.matches(&said.identity).then(|| (member.server.clone(), said))
     });
-    let facts: BTreeMap<ServerId, ServerFacts> = join_all(read).await.into_iter().flatten().collect();
-    actors.tools.read(|state| start(state, cluster, wish, &facts))
+    reading.facts = join_all(read).await.into_iter().flatten().collect();
+    let wish = wish::Wish::Edges(ask(&cluster, wish));
+    let (start, _) = actors.tools.read(|state| wish::start(state, &reading, &wish))?;
+    Ok((!start.stages.is_empty()).then(|| Change::StartOperation(Box::new(start))))
 }
 
-fn start(
-    state: &State,
-    cluster: &ClusterId,
-    wish: Wish,
-    facts: &BTreeMap<ServerId, ServerFacts>,
-) -> Result<Option<Change>, Refusal> {
-    let cluster = state.find_cluster(&cluster.0)?;
+fn ask(cluster: &Cluster, wish: Wish) -> Ask {
     let members: Vec<&ServerId> = cluster.members.keys().collect();
     let who = |at: usize| members[at % members.len()].clone();
-    let ask = match wish {
+    match wish {
         Wish::Below(server, target) => Ask::Below { servers: vec![who(server)], target: who(target) },
         Wish::Up(server) => Ask::Up { servers: vec![who(server)] },
         Wish::Regroup(of) => Ask::Regroup { of: who(of) },
         Wish::Swap(server) => Ask::Swap { server: who(server) },
         Wish::Drain(server) => Ask::Drain { servers: vec![who(server)] },
         Wish::Return(server) => Ask::Return { servers: vec![who(server)] },
-    };
-    let fleet = Fleet::new(cluster, facts).as_they_say().by(state);
-    let (edges, words) = arrange::ask::edges(state, &fleet, &ask)?;
-    let plan = arrange::plan(&fleet, &edges)?;
-    let drained = match ask {
-        Ask::Drain { servers } => servers.into_iter().collect(),
-        _ => Default::default(),
-    };
-    Ok((!plan.stages.is_empty()).then(|| {
-        Change::StartOperation(Box::new(StartOperation {
-            cluster: cluster.id.clone(),
-            epoch: cluster.epoch,
-            wish: words,
-            stages: plan.stages,
-            through: plan.through,
-            drained,
-            each: false,
-        }))
-    }))
+    }
 }

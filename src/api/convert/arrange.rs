@@ -41,6 +41,15 @@ pub fn operation(state: &State, operation: &Operation) -> pb::Operation {
         owner_node: operation.owner.0,
         // Of a plan only.
         notes: Vec::new(),
+        agreed: operation
+            .agreed
+            .iter()
+            .map(|agreed| parts::Agreement {
+                code: agreed.code.to_string(),
+                server: addresses.name(&agreed.subject),
+                nodes: agreed.nodes.iter().copied().collect(),
+            })
+            .collect(),
     }
 }
 

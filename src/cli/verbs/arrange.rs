@@ -209,13 +209,16 @@ async fn wished_tree(
     file: Option<&str>,
     sure: bool,
 ) -> Result<Option<Wish>, CliError> {
-    let request = pb::GetClusterRequest { cluster, stale: session.stale };
-    let before = ask!(session, topology, get_cluster, request)?;
-    let text = match file {
-        Some(file) => tree::read(file)?,
-        None => tree::edited(&before)?,
+    let wished = |text: String| {
+        let edges = tree::edges(&text).map_err(CliError::usage)?;
+        Ok::<_, CliError>(Wish::Tree(Tree { edges, cluster: cluster.clone() }))
     };
-    let wish = Wish::Tree(Tree { edges: tree::edges(&text).map_err(CliError::usage)? });
+    if let Some(file) = file.filter(|_| sure) {
+        return wished(tree::read(file)?).map(Some);
+    }
+    let request = pb::GetClusterRequest { cluster: cluster.clone(), stale: session.stale };
+    let before = ask!(session, topology, get_cluster, request)?;
+    let wish = wished(file.map_or_else(|| tree::edited(&before), tree::read)?)?;
     if sure {
         return Ok(Some(wish));
     }

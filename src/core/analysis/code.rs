@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The type and the list of all from one place, so that neither lacks a code.
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Problem codes. Only those of `rows::ROWS` are ever in a verdict, and so in the log.
+        /// Problem codes. Those of `rows::ROWS`, and those that a repair rests on, stand in the log: a new one of them needs a feature level.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Code {
             $($(#[$doc])* $name,)*

@@ -66,7 +66,8 @@ pub struct Derived<'a> {
     /// Its facts, where it answers.
     pub facts: Option<&'a ServerFacts>,
     /// Its direct replicas in service. Those quarantined or replaced are left out, and those in downtime, unless the primary does not
-    /// answer and no other can say anything of it: one of them is promoted then, as a last resort.
+    /// answer and no other can say anything of it: one of them is promoted then, as a last resort. Where none answers, those of
+    /// theirs that have lost them follow.
     pub replicas: Vec<Replica<'a>>,
     /// Whether any direct replica, in service or not, hears the primary: a sign of life counts whoever gives it.
     pub heard_by_any: bool,
@@ -103,6 +104,9 @@ impl<'a> Derived<'a> {
         let testifies = |r: &Replica<'_>| !is_spared(r) && (r.receives || r.sign == ReplicaSign::Lost);
         if reach == Reach::Answering || replicas.iter().any(testifies) {
             replicas.retain(|r| !is_spared(r));
+        }
+        if reach != Reach::Answering && replicas.iter().all(|r| r.sign == ReplicaSign::Unreachable) {
+            replicas.extend(second_tier(view, &reach, life, &replicas));
         }
         Some(Self {
             primary,
@@ -211,6 +215,28 @@ impl<'a> Derived<'a> {
             text,
         }
     }
+}
+
+/// The replicas of the primary's replicas, none of which answers, where they prove that those are gone as well: one has just lost
+/// its source, and none receives. So this node is not merely cut off, and somebody is there to be promoted.
+fn second_tier<'a>(
+    view: &View<'a>,
+    reach: &Reach,
+    life: Option<u64>,
+    first: &[Replica<'a>],
+) -> Vec<Replica<'a>> {
+    let mut all = Vec::new();
+    for source in first.iter().map(|replica| replica.member) {
+        let behind = view
+            .cluster
+            .replicas_of(&source.server)
+            .filter(|m| view.cluster.primary.as_ref() != Some(&m.server));
+        all.extend(behind.map(|member| replica_sign::of(view, source, reach, life, member)));
+    }
+    let receives =
+        all.iter().any(|replica| matches!(replica.sign, ReplicaSign::Connected | ReplicaSign::Unproven));
+    all.retain(|replica| replica.sign == ReplicaSign::Lost && in_service(view, replica));
+    if receives { Vec::new() } else { all }
 }
 
 /// Whether the primary answers this node. Mostly it does, and then its replicas need not be heard.

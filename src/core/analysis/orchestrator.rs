@@ -20,15 +20,14 @@ pub struct Below {
     pub co_primary: bool,
     /// It cannot connect to the primary, which it replicates from.
     pub lost_primary: bool,
+    /// It is a binlog server, and cannot connect to its source.
+    pub binlog_server_lost: bool,
     /// Its replicas that log do so by statement, mixed, by row.
     pub formats: [bool; 3],
 }
 
 /// Names that no problem here has, and why.
-pub const ELSEWHERE: [(&str, &str); 2] = [
-    ("NoProblem", "what is well is not listed"),
-    ("BinlogServerFailingToConnectToMaster", "binlog servers are taken under nobody's care here"),
-];
+pub const ELSEWHERE: [(&str, &str); 1] = [("NoProblem", "what is well is not listed")];
 
 /// Its name for a problem; `None` where it does not know that one.
 pub fn name(code: Code, below: &Below) -> Option<&'static str> {
@@ -74,6 +73,7 @@ pub fn name(code: Code, below: &Below) -> Option<&'static str> {
         Code::DeadCoPrimary if all_answer => "DeadCoMaster",
         Code::DeadCoPrimary => "DeadCoMasterAndSomeReplicas",
         Code::UnreachableCoPrimary => "UnreachableCoMaster",
+        Code::BrokenReplica if below.binlog_server_lost => "BinlogServerFailingToConnectToMaster",
         Code::BrokenReplica if below.lost_primary => "FirstTierReplicaFailingToConnectToMaster",
         Code::MemberOfServerGroup => "DeadReplicationGroupMemberWithReplicas",
         Code::ErrantReplica => "ErrantGTIDStructureWarning",
@@ -130,6 +130,7 @@ mod tests {
                             lag,
                             co_primary,
                             lost_primary: true,
+                            binlog_server_lost: co_primary,
                             formats,
                         };
                         found.extend(Code::ALL.iter().filter_map(|code| name(*code, &below)));

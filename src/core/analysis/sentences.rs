@@ -48,7 +48,14 @@ pub(super) fn dead_and_replicas(d: &Derived<'_>) -> String {
 }
 
 pub(super) fn dead_and_some_replicas(d: &Derived<'_>) -> String {
-    dead(d)
+    let behind = d.replicas.iter().filter(|r| r.member.source.as_ref() != Some(&d.primary.server)).count();
+    match behind {
+        0 => dead(d),
+        _ => format!(
+            "{}; none of its replicas answers either, and {behind} behind them lost their sources",
+            primary(d)
+        ),
+    }
 }
 
 pub(super) fn dead(d: &Derived<'_>) -> String {

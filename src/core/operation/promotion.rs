@@ -335,7 +335,7 @@ impl Machine {
     fn run(&mut self, purpose: Purpose, target: Target, action: Action, deadline_ms: u64) -> Effect {
         let id = self.next_id;
         self.next_id += 1;
-        let step = Step { target, action };
+        let step = Step::new(target, action);
         self.running.insert(id, Running { step: step.clone(), purpose });
         Effect::Run { id, step, deadline_ms }
     }

@@ -52,11 +52,20 @@ pub enum Turn {
 
 impl Turn {
     fn run(target: &Target, action: Action, within_ms: u64) -> Self {
-        Self::Run(Step { target: target.clone(), action }, within_ms)
+        Self::Run(Step::new(target.clone(), action), within_ms)
     }
 
     fn read(target: &Target) -> Self {
         Self::run(target, Action::ReadFacts, STEP_MS)
+    }
+
+    /// For who needs to know only what a server holds and how it replicates.
+    fn run_briefly(target: &Target, action: Action, within_ms: u64) -> Self {
+        Self::Run(Step { brief: true, ..Step::new(target.clone(), action) }, within_ms)
+    }
+
+    fn read_briefly(target: &Target) -> Self {
+        Self::run_briefly(target, Action::ReadFacts, STEP_MS)
     }
 }
 

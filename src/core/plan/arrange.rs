@@ -17,6 +17,7 @@ pub mod rules;
 #[cfg(test)]
 mod tests;
 mod way;
+pub mod wish;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +30,8 @@ pub use self::{
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Deed, Job},
-        structure::Durability,
+        replicated::{Deed, Job, command::StartOperation},
+        structure::{Cluster, Durability},
     },
     model::server::ServerId,
 };
@@ -45,6 +46,22 @@ pub struct Plan {
     pub stages: Vec<Vec<Job>>,
     /// Servers through which the moved ones will replicate, and that stay where they are.
     pub through: BTreeSet<ServerId>,
+}
+
+impl Plan {
+    /// The operation that does all of it or nothing, and takes nobody out. `wish`: in words.
+    pub fn into_operation(self, cluster: &Cluster, wish: String) -> StartOperation {
+        StartOperation {
+            cluster: cluster.id.clone(),
+            epoch: cluster.epoch,
+            wish,
+            stages: self.stages,
+            through: self.through,
+            drained: BTreeSet::new(),
+            each: false,
+            agreed: Vec::new(),
+        }
+    }
 }
 
 /// Plans a wish.

@@ -7,10 +7,14 @@
 
 mod loss;
 mod reserve;
+pub mod second_tier;
 #[cfg(test)]
 mod tests;
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use self::reserve::Against;
 use super::marks::{self, Marks};
@@ -50,6 +54,8 @@ pub struct Sets {
     pub unlogged: BTreeMap<ServerId, String>,
     /// How far each was behind by the heartbeat that policy names, seconds; else the server's own figure counts.
     pub lags: BTreeMap<ServerId, u64>,
+    /// Who was last seen to apply and log all that its one source sends: its replicas hold the cluster's data whole.
+    pub passing_all: BTreeSet<ServerId>,
 }
 
 impl Sets {
@@ -86,6 +92,8 @@ struct Candidate<'a> {
     older: Option<(String, String)>,
     /// Those that would follow it and could not: it has purged what they need next.
     stranded: Vec<String>,
+    /// Its source, where that is not the old primary.
+    behind: Option<&'a Member>,
     /// Why it is promoted only where nobody else is left.
     against: Against,
 }
@@ -112,7 +120,11 @@ impl Candidate<'_> {
     /// All that speaks against it, though it may be the best there is.
     fn reservations(&self) -> String {
         let last_resort = self.against.text().map(|why| format!("as a last resort: {why}"));
-        let all = [self.strands(), self.against_it(), last_resort];
+        let behind = self.behind.map(|source| match source.is_binlog_server() {
+            true => format!("it replicates through binlog server {}", source.address),
+            false => format!("its source {} is gone, too", source.address),
+        });
+        let all = [behind, self.strands(), self.against_it(), last_resort];
         all.into_iter().flatten().map(|why| format!("; {why}")).collect()
     }
 }
@@ -124,21 +136,29 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
         name: recovery.cluster.0.clone(),
         near: vec![],
     })?;
+    let sets = &*second_tier::as_replicas(cluster, recovery, sets);
     let mut considered = Vec::new();
     let mut candidates = Vec::new();
     for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
-        match eligible(state, recovery, member, sets) {
+        match eligible(state, cluster, recovery, member, sets) {
             Ok(candidate) => candidates.push(candidate),
             Err(why) => considered.push(passed(member, why)),
         }
     }
+    // What only a binlog server or the second tier holds nobody has acknowledged: it is named as lost, and forbids nothing.
+    let held = union(cluster, recovery, sets, |member| {
+        let is_first_tier =
+            !member.is_binlog_server() && second_tier::source(cluster, recovery, member).is_none();
+        is_first_tier
+            || is_acker(recovery, sets, member)
+            || candidates.iter().any(|c| c.member.server == member.server)
+    });
     if !planted(Mistake::ErrantServerPromoted) {
         reserve::hold_back(state, recovery, &mut candidates, sets, &mut considered);
     }
-    let held = union(cluster, recovery, sets);
     loss::check_semi_sync(cluster, recovery, sets, &held)?;
     let best = best(state, recovery, &mut candidates, &held, &mut considered)?;
-    let known = known_transactions(&held, sets);
+    let known = known_transactions(union(cluster, recovery, sets, |_| true), sets);
     let mut must_hold = best.in_hand.clone();
     // A switchover waits for equality with the fenced old primary, so that nothing is lost.
     if recovery.kind == Kind::Switchover && !planted(Mistake::SwitchoverWithoutEquality) {
@@ -150,7 +170,7 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
     let others: Vec<&Member> = cluster
         .members
         .values()
-        .filter(|m| m.server != best.member.server && is_sibling(recovery, m))
+        .filter(|m| m.server != best.member.server && is_sibling(cluster, recovery, m))
         .collect();
     let ackers: Vec<Revoked> =
         others.iter().filter(|m| is_acker(recovery, sets, m)).map(|m| revoked(m, recovery)).collect();
@@ -210,6 +230,7 @@ fn passed(member: &Member, why: String) -> Considered {
 /// Hard conditions; each refusal is a sentence for the operator.
 fn eligible<'a>(
     state: &State,
+    cluster: &'a Cluster,
     recovery: &Recovery,
     member: &'a Member,
     sets: &'a Sets,
@@ -228,6 +249,9 @@ fn eligible<'a>(
     }
     if let Some(passed) = recovery.passed_over.iter().find(|p| p.server == member.server) {
         return Err(format!("it was chosen and passed over: {}", passed.why));
+    }
+    if member.is_binlog_server() {
+        return Err("it is a binlog server, and holds no data".into());
     }
     let rule = state.rule_of(&member.server);
     if rule == PromotionRule::MustNot {
@@ -248,8 +272,10 @@ fn eligible<'a>(
     let Some(channel) = facts.channels.first() else {
         return Err("it replicates from nobody".into());
     };
-    if member.source.as_ref() != Some(&recovery.old_primary.server) {
-        return Err("it is no direct replica of the old primary".into());
+    if member.source.as_ref() != Some(&recovery.old_primary.server)
+        && let Some(why) = second_tier::hinders(cluster, recovery, member, sets)
+    {
+        return Err(why);
     }
     if !facts.gtid_on || !channel.by_gtid {
         return Err("it does not replicate by GTID".into());
@@ -279,11 +305,12 @@ fn eligible<'a>(
     }
     let mut held = in_hand.clone();
     held.merge(&passed);
-    let older = older_follower(state, recovery, member, facts, sets);
-    let stranded = stranded(state, recovery, member, facts, sets);
+    let older = older_follower(cluster, recovery, member, facts, sets);
+    let stranded = stranded(cluster, recovery, member, facts, sets);
+    let behind = second_tier::source(cluster, recovery, member);
     let against = Against::default();
     let lag_s = sets.lags.get(&member.server).copied().or(channel.lag_s);
-    Ok(Candidate { member, facts, channel, lag_s, in_hand, held, rule, older, stranded, against })
+    Ok(Candidate { member, facts, channel, lag_s, in_hand, held, rule, older, stranded, behind, against })
 }
 
 /// MariaDB tells of what was received and not applied yet only where it ends: what the old primary had executed below that place
@@ -310,68 +337,66 @@ fn passed_by(recovery: &Recovery, facts: &ServerFacts, sets: &Sets) -> GtidSet {
 
 /// The oldest of those that would follow `member`, where its series is older than that one's.
 fn older_follower(
-    state: &State,
+    cluster: &Cluster,
     recovery: &Recovery,
     member: &Member,
     facts: &ServerFacts,
     sets: &Sets,
 ) -> Option<(String, String)> {
     let series = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
-    let members = &state.clusters.get(&recovery.cluster)?.members;
-    let followers = members.values().filter(|m| m.server != member.server && is_sibling(recovery, m));
-    let versions = followers.filter_map(|m| Some((m, sets.facts.get(&m.server)?)));
+    let followers =
+        cluster.members.values().filter(|m| m.server != member.server && is_sibling(cluster, recovery, m));
+    let versions =
+        followers.filter(|m| !m.is_binlog_server()).filter_map(|m| Some((m, sets.facts.get(&m.server)?)));
     let (oldest, its_facts) = versions.min_by_key(|(m, facts)| (series(facts), m.address.clone()))?;
     (series(its_facts) < series(facts)).then(|| (oldest.address.to_string(), its_facts.version.text.clone()))
 }
 
 /// Those that would follow `member`, and lack what it has purged: no source sends them that.
 fn stranded(
-    state: &State,
+    cluster: &Cluster,
     recovery: &Recovery,
     member: &Member,
     facts: &ServerFacts,
     sets: &Sets,
 ) -> Vec<String> {
-    let (Some(purged), Some(cluster)) = (&facts.purged, state.clusters.get(&recovery.cluster)) else {
-        return Vec::new();
-    };
-    let followers = cluster.members.values().filter(|m| m.server != member.server && is_sibling(recovery, m));
+    // MariaDB tells it in an inventory only: a plan would choose otherwise than the failover.
+    let Some(purged @ GtidSet::MySql(_)) = &facts.purged else { return Vec::new() };
+    let followers =
+        cluster.members.values().filter(|m| m.server != member.server && is_sibling(cluster, recovery, m));
     let lacks = |m: &&Member| sets.facts.get(&m.server).is_some_and(|of| !of.in_hand().contains(purged));
     followers.filter(lacks).map(|m| m.address.to_string()).collect()
 }
 
-/// Everything that those who were reached hold. A quarantined or changed member's transactions are not the cluster's.
-fn union(cluster: &Cluster, recovery: &Recovery, sets: &Sets) -> GtidSet {
+/// Everything that those hold who were reached and `count`. A quarantined or changed member's transactions are not the cluster's.
+fn union(cluster: &Cluster, recovery: &Recovery, sets: &Sets, count: impl Fn(&Member) -> bool) -> GtidSet {
     let mut held = GtidSet::empty(cluster.flavor);
+    let serves = |m: &&Member| m.state == MemberState::Normal && m.server != recovery.old_primary.server;
     for (server, facts) in &sets.facts {
-        let counts = cluster
-            .members
-            .get(server)
-            .is_some_and(|m| m.state == MemberState::Normal && m.server != recovery.old_primary.server);
-        if counts {
-            let mut in_hand = facts.in_hand();
-            // What came from another topology is nothing that this cluster could lose.
-            if facts.channels.len() > 1 {
-                let ours = cluster.members.values().map(|m| in_hand.written_by(&m.identity));
-                in_hand = ours.fold(GtidSet::empty(cluster.flavor), |mut all, of| {
-                    all.merge(&of);
-                    all
-                });
-            }
-            // What it wrote itself and nobody else holds is errant, not lost.
-            let own = in_hand.written_by(&facts.identity);
-            let known_elsewhere = sets.old_primary.as_ref().is_some_and(|old| old.contains(&own));
-            if !known_elsewhere {
+        let Some(member) = cluster.members.get(server).filter(serves).filter(|m| count(m)) else { continue };
+        let mut in_hand = facts.in_hand();
+        // What came from another topology is nothing that this cluster could lose.
+        if facts.channels.len() > 1 {
+            let ours = cluster.members.values().map(|m| in_hand.written_by(&m.identity));
+            in_hand = ours.fold(GtidSet::empty(cluster.flavor), |mut all, of| {
+                all.merge(&of);
+                all
+            });
+        }
+        // What it, or a replica above it, wrote itself and nobody else holds is errant, not lost.
+        let above = second_tier::source(cluster, recovery, member).map(|source| &source.identity);
+        for writer in above.into_iter().chain([&facts.identity]) {
+            let own = in_hand.written_by(writer);
+            if !sets.old_primary.as_ref().is_some_and(|old| old.contains(&own)) {
                 in_hand = in_hand.subtract(&own);
             }
-            held.merge(&in_hand);
         }
+        held.merge(&in_hand);
     }
     held
 }
 
-fn known_transactions(held: &GtidSet, sets: &Sets) -> GtidSet {
-    let mut known = held.clone();
+fn known_transactions(mut known: GtidSet, sets: &Sets) -> GtidSet {
     if let Some(old) = sets.old_primary.as_ref().filter(|_| !planted(Mistake::LossNotNamed)) {
         known.merge(old);
     }
@@ -407,6 +432,7 @@ fn best<'a, 'b>(
             c.older.is_some(),
             c.rule,
             state.datacenter_of(&c.member.address) != old_datacenter,
+            c.behind.is_some(),
             missing(c).saturating_add(c.facts.executed.lacks(&c.in_hand)),
             c.member.address.clone(),
         )
@@ -515,13 +541,19 @@ fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &Gtid
     if other.rule != chosen.rule {
         return format!("its promotion rule is {}, the chosen one's {}", other.rule, chosen.rule);
     }
+    if let (None, Some(source)) = (chosen.behind, other.behind) {
+        return format!("it holds no more than the chosen one, and stands behind {}", source.address);
+    }
     "as good as the chosen one, which comes first by datacenter, lag or address".into()
 }
 
 /// Who is re-pointed: direct replicas of the old primary, in service, whatever else they replicate; and the old primary itself,
-/// where it lives and replicates from nobody else.
-fn is_sibling(recovery: &Recovery, member: &Member) -> bool {
-    let follows = member.source.as_ref() == Some(&recovery.old_primary.server);
+/// where it lives and replicates from nobody else. Of the second tier those that were stopped, or may have been detached as candidates.
+fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
+    let was_chosen = || recovery.passed_over.iter().any(|passed| passed.server == member.server);
+    let behind = second_tier::source(cluster, recovery, member);
+    let follows = member.source.as_ref() == Some(&recovery.old_primary.server)
+        || behind.is_some_and(|source| !source.is_binlog_server() || was_chosen());
     let returns = recovery.kind == Kind::Switchover && member.server == recovery.old_primary.server;
     (follows || returns && member.channels <= 1) && member.state == MemberState::Normal
 }

@@ -26,8 +26,8 @@ pub fn observed<'a>(
     facts: &BTreeMap<ServerId, Arc<ServerFacts>>,
 ) -> Option<Durability> {
     let semi = &facts.get(primary)?.semi_sync;
-    let replicas: Vec<&ServerId> =
-        members.into_iter().filter(|m| m.source.as_ref() == Some(primary)).map(|m| &m.server).collect();
+    let members: Vec<&Member> = members.into_iter().filter(|m| m.source.as_ref() == Some(primary)).collect();
+    let replicas: Vec<&ServerId> = members.iter().map(|m| &m.server).collect();
     let acknowledges = |s: &ServerId| facts.get(s).is_some_and(|f| f.semi_sync.replica_enabled == Some(true));
     // In an order of their own: who lists the members, a discovery or the state, makes no difference.
     let ackers: BTreeSet<&ServerId> =
@@ -68,6 +68,15 @@ pub fn observed<'a>(
         return unprotected(format!(
             "a commit waits for {acks} acknowledgements and {} ackers are there",
             ackers.len()
+        ));
+    }
+    // Later releases of it can, and do not say so.
+    if let Some(relay) = members.iter().find(|m| m.is_binlog_server())
+        && semi.source_clients.is_some_and(|clients| clients as usize > ackers.len())
+    {
+        return unprotected(format!(
+            "more acknowledge than are known to, perhaps binlog server {}: switch its rpl_semi_sync_slave_enabled off",
+            relay.address
         ));
     }
     Some(Durability::SemiSync { acks, ackers })

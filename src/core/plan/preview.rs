@@ -11,7 +11,7 @@ use crate::{
             recovery::{Revoked, Waiver},
         },
         step::{Action, SourceOptions, Step},
-        structure::Cluster,
+        structure::{Cluster, Member},
     },
     model::server::ServerId,
 };
@@ -84,7 +84,7 @@ pub fn stages(
     decision: &Decision,
 ) -> Vec<(String, Vec<Step>)> {
     let Some(old) = cluster.primary_member().map(|m| m.target()) else { return Vec::new() };
-    let step = |target: &crate::core::structure::Target, action| Step { target: target.clone(), action };
+    let step = |target: &crate::core::structure::Target, action| Step::new(target.clone(), action);
     let candidate = &decision.candidate;
     let policy = &state.policy;
     let mut stages = Vec::new();
@@ -99,9 +99,13 @@ pub fn stages(
         }
     } else {
         let mut steps = vec![step(&old, Action::Fence)];
-        steps.extend(
-            wish.revoked.iter().map(|r| step(&r.target, Action::StopReceiver { channel: r.channel.clone() })),
-        );
+        steps.extend(wish.revoked.iter().map(|r| {
+            let source = cluster.members.get(&r.target.server).and_then(|m| cluster.between(&old.server, m));
+            match source.is_some_and(Member::is_binlog_server) {
+                true => step(&r.target, Action::ReadFacts),
+                false => step(&r.target, Action::StopReceiver { channel: r.channel.clone() }),
+            }
+        }));
         stages.push(("revoke and fence".into(), steps));
     }
     let (channel, until) = (decision.channel.clone(), decision.must_hold.clone());

@@ -48,8 +48,9 @@ pub enum Return {
 
 /// What a server that lacks purged transactions needs.
 const BUILD_ANEW: &str = "build it anew from a backup or a clone of the primary, then `quorate confirm` it";
-/// A source's fatal error: it has purged what the replica asks for, or does not know where it stands.
-const SOURCE_REFUSES: u32 = 1236;
+/// A source's fatal error: it has purged what the replica asks for, or does not know where it stands. MySQL 8 and later
+/// show it under a number of their own.
+pub const SOURCE_REFUSES: [u32; 2] = [1236, 13_114];
 
 /// Compares the returned server with the present primary. `returned` was read while it was read-only. `left_behind`: the
 /// recovery left a replica as it was, which may have followed the returned server again, or may not be known to have done so.
@@ -89,15 +90,15 @@ pub fn missed_a_replica(recovery: &Recovery, old: &Target) -> bool {
 
 /// What the primary has purged and this server never had. One that follows it already asks for nothing of that.
 fn purged(order: &StandingOrder, returned: &ServerFacts, primary: &ServerFacts) -> Option<String> {
-    let gone = primary.purged.as_ref()?.subtract(&returned.in_hand());
-    let is_needed = order.cause != Cause::Writable && !gone.is_empty();
+    let gone = primary.has_purged_for(&returned.in_hand())?;
+    let is_needed = order.cause != Cause::Writable;
     is_needed.then(|| format!("needs {gone}, which the primary has purged from its binlogs: {BUILD_ANEW}"))
 }
 
 /// Why the primary will never serve this server, which was pointed at it: to try again changes nothing.
 pub fn refused_for_good(pointed: &ServerFacts) -> Option<String> {
     let errors = pointed.channels.iter().filter_map(|channel| channel.receiver_error.as_ref());
-    let (code, text) = errors.into_iter().find(|(code, _)| *code == SOURCE_REFUSES)?;
+    let (code, text) = errors.into_iter().find(|(code, _)| SOURCE_REFUSES.contains(code))?;
     Some(format!(
         "is refused by the primary, which cannot send what it needs next (error {code}: {text}): {BUILD_ANEW}"
     ))

@@ -54,6 +54,9 @@ fn is_acker(cluster: &Cluster, server: &ServerId) -> bool {
 /// Whether its receiver may be restarted, as far as was seen: it runs, and the applier beside it.
 fn may_pause(facts: Option<&ServerFacts>, channel: &str) -> Result<(), String> {
     let facts = facts.ok_or("not reached")?;
+    if facts.version.is_binlog_server() {
+        return Err("it is a binlog server, which does not stop while its source is silent".into());
+    }
     let channel = facts.channels.iter().find(|c| c.name == channel).ok_or("it replicates from nobody")?;
     if channel.receiver != Receiver::Running {
         return Err("its receiver does not run".into());

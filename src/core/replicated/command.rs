@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     audit::EventKind,
     observation::Observed,
-    operation::{Deed, Job},
+    operation::{Agreement, Deed, Job},
     recovery::{Decision, Ending, Kind, Revoked, StepRecord, Waiver},
 };
 use crate::{
@@ -46,6 +46,9 @@ pub const MENDING_LEVEL: u32 = 4;
 
 /// The feature level that brought [`Chore::RebuildWithout`] and [`Chore::RenewAccount`].
 const REBUILD_LEVEL: u32 = 6;
+
+/// The feature level that brought [`StartOperation::agreed`].
+pub const AGREEMENT_LEVEL: u32 = 7;
 
 /// One change, as proposed by a leader.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -134,11 +137,17 @@ pub struct StartOperation {
     /// Each job counts for itself: what one server cannot do takes nothing back on the others.
     #[serde(default)]
     pub each: bool,
+    /// Why it began by itself; nothing where somebody asked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub agreed: Vec<Agreement>,
 }
 
 impl StartOperation {
-    /// The feature level that brought the newest of its jobs.
+    /// The feature level that brought the newest of its parts.
     fn level(&self) -> u32 {
+        if !self.agreed.is_empty() {
+            return AGREEMENT_LEVEL;
+        }
         let level = |job: &Job| match &job.deed {
             Deed::Tend { chore: Chore::RebuildWithout { .. } | Chore::RenewAccount { .. }, .. } => {
                 REBUILD_LEVEL

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::recovery::StepRecord;
 use crate::{
-    core::step::Chore,
+    core::{analysis::Code, step::Chore},
     model::server::{ClusterId, ServerId},
 };
 
@@ -94,6 +94,17 @@ impl Job {
     }
 }
 
+/// What a repair rests on: nodes that each saw the same problem of one server, by their own probes (P2).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Agreement {
+    /// The problem.
+    pub code: Code,
+    /// Whose.
+    pub subject: ServerId,
+    /// Who saw it.
+    pub nodes: BTreeSet<u64>,
+}
+
 /// How far it has got.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -167,6 +178,9 @@ pub struct Operation {
     /// Each job counts for itself: what one server cannot do takes nothing back on the others.
     #[serde(default)]
     pub each: bool,
+    /// Why it began by itself; nothing where somebody asked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub agreed: Vec<Agreement>,
     /// How many stages are done.
     pub stage: usize,
     /// How far it has got.

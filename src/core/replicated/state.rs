@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Commands this build understands.
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 
 /// Where every group begins, whatever build its nodes run: the same log must make the same state on all of them.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;

@@ -77,6 +77,10 @@ pub(super) async fn point(
     if wait {
         facts = wait_connected(run, name, facts, &mut given).await?;
     }
+    // An acker is counted at its source, and a failover waits for it.
+    if wait && semi_sync != Some(true) {
+        facts = wait_served(run, name, facts, &mut given).await?;
+    }
     if facts.offline_mode == Some(true) && facts.super_read_only == Some(true) {
         // A fence left it on; as a read-only replica the server may be seen again.
         facts = run.change_all(&["SET GLOBAL offline_mode=OFF".to_owned()]).await?;
@@ -329,4 +333,26 @@ async fn wait_connected(
         pause = (pause * 2).min(LOOK_AFTER_MAX);
         facts = run.facts().await?;
     }
+}
+
+/// MariaDB's receiver says that it runs a moment before its source has answered, and the answer may be that what it asks for is purged.
+/// One that is served knows the name of a binlog.
+async fn wait_served(
+    run: &mut Run<'_>,
+    name: &str,
+    mut facts: ServerFacts,
+    given: &mut Given,
+) -> Result<ServerFacts, StepEnd> {
+    let is_unanswered = |found: &Channel| found.read_position.0.is_empty();
+    let mut pause = LOOK_AFTER;
+    while run.flavor() == Flavor::MariaDb
+        && channel(&facts, name).is_some_and(is_unanswered)
+        && pause < LOOK_AFTER_MAX.min(run.left())
+    {
+        tokio::time::sleep(pause).await;
+        pause *= 2;
+        let now = run.facts().await?;
+        facts = wait_connected(run, name, now, given).await?;
+    }
+    Ok(facts)
 }

@@ -70,6 +70,37 @@ impl NodeBackend {
         Ok(())
     }
 
+    /// Adds to a known cluster those that were found and are not on record; who that is, in a sentence.
+    async fn take_in(
+        &self,
+        id: &ClusterId,
+        found: &Found,
+        wish: &DiscoverWish,
+    ) -> Result<Option<String>, Failure> {
+        let cluster = self.cluster(id)?;
+        let members = self.raft.read(|state| found.new_to(state, &cluster));
+        if members.is_empty() {
+            return Ok(None);
+        }
+        let names: Vec<String> = members.iter().map(|member| member.address.to_string()).collect();
+        let why = format!("new in the cluster: {}", names.join(", "));
+        if wish.dry_run {
+            return Ok(Some(format!("would be {why}")));
+        }
+        let change = Change::UpdateMembers {
+            cluster: cluster.id,
+            generation: cluster.generation,
+            members,
+            why: why.clone(),
+        };
+        Ok(Some(match self.submit(change, &wish.by, None).await? {
+            (_, Outcome::Refused(refusal)) => {
+                format!("{} could not be taken in now: {refusal}", names.join(", "))
+            }
+            _ => why,
+        }))
+    }
+
     async fn commit_found(&self, wish: &DiscoverWish, found: Found) -> Result<Discovered, Failure> {
         let known = self.raft.read(|state| {
             found.members.iter().find_map(|m| {
@@ -111,6 +142,7 @@ impl NodeBackend {
             }
             self.leave_to(&cluster, found.alliance.as_ref(), &wish.by).await;
         } else if !adopted {
+            warnings.extend(self.take_in(&cluster, &found, wish).await?);
             let servers =
                 self.raft.read(|s| s.clusters[&cluster].members.keys().cloned().collect::<Vec<_>>());
             self.observer.inventory(servers).await;

@@ -9,7 +9,7 @@ use crate::{
     api::backend::{Failure, PlanView, RoleChange},
     core::{
         analysis::checks,
-        plan::{choose::Sets, preview},
+        plan::{choose::Sets, preview, revoked},
         refusal::Refusal,
         replicated::{Kind, State, recovery::Waiver},
         step::{Action, Blocker, PREPARED_XA, Step, StepEnd},
@@ -43,7 +43,7 @@ impl NodeBackend {
         );
         openings.iter().for_each(|(server, end)| sets.hear_of_opening(server, end));
         let problems = self.problems_here(&wish.cluster);
-        let preview_wish = self.wish(&cluster, wish);
+        let preview_wish = self.wish(&cluster, wish, &sets);
         let (decision, mut refused_by, stages) = self.raft.read(|state| {
             let decision = preview::decide(state, &cluster, &preview_wish, &sets);
             let stages = decision
@@ -110,7 +110,7 @@ impl NodeBackend {
     async fn openings(&self, cluster: &Cluster) -> Vec<(ServerId, StepEnd)> {
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         let asked = replicas.map(async |member| {
-            let step = Step { target: member.target(), action: Action::ReadFacts };
+            let step = Step::new(member.target(), Action::ReadFacts);
             (member.server.clone(), self.read_only_step(step, READ_NOW).await)
         });
         futures::future::join_all(asked).await
@@ -135,13 +135,15 @@ impl NodeBackend {
         read.await.ok()?.ok().filter(|facts| member.identity.matches(&facts.identity))
     }
 
-    fn wish(&self, cluster: &Cluster, wish: &RoleChange) -> preview::Previewed {
+    fn wish(&self, cluster: &Cluster, wish: &RoleChange, sets: &Sets) -> preview::Previewed {
         preview::Previewed {
             kind: wish.kind,
             to: wish.to.clone(),
             waived: wish.waived.clone(),
             kill_writers: wish.kill_writers,
-            revoked: start::revoked(cluster),
+            revoked: revoked::of(cluster, |server| {
+                wish.kind != Kind::Switchover && !sets.facts.contains_key(server)
+            }),
             semi_sync: start::semi_sync(cluster),
         }
     }
@@ -168,7 +170,7 @@ impl NodeBackend {
             true => (self.raft.read(|state| state.policy.switchover_long_statement_ms), BLOCKERS),
             false => (i64::MAX as u64, READ_NOW),
         };
-        let step = Step { target: primary.target(), action: Action::ListBlockers { older_than_ms } };
+        let step = Step::new(primary.target(), Action::ListBlockers { older_than_ms });
         match self.read_only_step(step, within).await {
             StepEnd::Done(report) => report.blockers,
             StepEnd::Refused { why } | StepEnd::Unknown { why } => {

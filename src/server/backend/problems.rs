@@ -13,7 +13,7 @@ use crate::{
             observation::AttemptEnd,
             problem::{Problem, View},
         },
-        plan::preview,
+        plan::{preview, revoked},
         refusal::Refusal,
         replicated::{Kind, State},
         structure::Cluster,
@@ -140,7 +140,7 @@ fn nobody(state: &State, cluster: &Cluster, seen: &Seen) -> Option<Refusal> {
         to: None,
         waived: vec![],
         kill_writers: false,
-        revoked: start::revoked(cluster),
+        revoked: revoked::of(cluster, |server| !sets.facts.contains_key(server)),
         semi_sync: start::semi_sync(cluster),
     };
     let refusal = preview::decide(state, cluster, &wish, &sets).err()?;

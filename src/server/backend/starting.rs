@@ -7,6 +7,7 @@ use crate::{
     api::backend::{Failure, RoleChange},
     core::{
         analysis::Class,
+        plan::revoked,
         refusal::{GENERATION, Refusal},
         replicated::{Kind, command::StartRecovery},
     },
@@ -57,8 +58,8 @@ impl NodeBackend {
             epoch: cluster.epoch,
             generation: cluster.generation,
             subject: plan.old_primary,
+            revoked: revoked::by_verdicts(&cluster, &evidence),
             evidence,
-            revoked: start::revoked(&cluster),
             semi_sync: start::semi_sync(&cluster),
             waived: wish.waived.clone(),
             to: wish.to.clone(),

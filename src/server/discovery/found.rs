@@ -9,7 +9,8 @@ use super::{DiscoverError, Found, Read, Unfit, as_others_dial};
 use crate::{
     core::{
         plan::durability,
-        structure::{Member, MemberState},
+        replicated::State,
+        structure::{Cluster, Member, MemberState},
     },
     model::{
         address::Address,
@@ -106,6 +107,39 @@ pub(super) fn found(
         remarks: Vec::new(),
         claims: Vec::new(),
     })
+}
+
+impl Found {
+    /// Those that a cluster on record lacks, each below a source that it has or gains: no member lists a binlog server, its replicas,
+    /// or a replica without `report_host`.
+    pub fn new_to(&self, state: &State, cluster: &Cluster) -> Vec<Member> {
+        let on_record = |member: &Member| {
+            let is_it = |known: &&Member| {
+                known.address == member.address || known.identity.server_id == member.identity.server_id
+            };
+            cluster.members.values().find(is_it)
+        };
+        let is_new = |member: &&Member| {
+            on_record(member).is_none()
+                && state.member_at(&member.address).is_none()
+                && state.cluster_of(&member.server).is_none()
+        };
+        let mut names: BTreeMap<&ServerId, &ServerId> = self
+            .members
+            .iter()
+            .filter_map(|member| Some((&member.server, &on_record(member)?.server)))
+            .collect();
+        let mut new = Vec::new();
+        while let Some((member, source)) = self.members.iter().filter(is_new).find_map(|member| {
+            let source = *names.get(member.source.as_ref()?)?;
+            (!names.contains_key(&member.server)).then_some((member, source))
+        }) {
+            names.insert(&member.server, &member.server);
+            let datacenter = state.datacenter_of(&member.address);
+            new.push(Member { source: Some(source.clone()), datacenter, ..member.clone() });
+        }
+        new
+    }
 }
 
 /// The only server without a source. Of a group of servers that replicates by itself, the member that others follow, else the
@@ -266,5 +300,21 @@ mod tests {
             (&found.members[1].source, &found.primary),
             (&found.primary, &Some(found.members[0].server.clone()))
         );
+    }
+
+    /// Server 4 stands below server 3, and that below the primary; only 1 and 2 are on record, under names of their own.
+    #[test]
+    fn whom_no_member_lists_is_taken_in_below_the_source_on_record() {
+        let mut read: Vec<_> =
+            [4, 3, 1, 2].map(|n| (samples::address(n), samples::facts(Flavor::MariaDb, n))).into();
+        read[0].1.channels = vec![samples::channel(Flavor::MariaDb, 3)];
+        read[2].1.channels.clear();
+        let names = std::cell::Cell::new(0);
+        let found = found(&samples::address(4), read, vec![], &|| names.replace(names.get() + 1).to_string())
+            .unwrap();
+        let new = found.new_to(&State::default(), &samples::cluster(Flavor::MariaDb, 2));
+        let edges: Vec<_> =
+            new.iter().map(|member| (member.identity.server_id, member.source.clone())).collect();
+        assert_eq!(edges, [(3, Some(samples::id(1))), (4, Some(new[0].server.clone()))]);
     }
 }

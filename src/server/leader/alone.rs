@@ -48,7 +48,7 @@ impl Pass {
     async fn be_alone_on(&self, cluster: &ClusterId, target: Target) {
         let driver =
             Driver::new(&self.tools, self.term, Warrant::Member(cluster.clone(), target.server.clone()));
-        let step = Step { target, action: Action::KillPredecessors };
+        let step = Step::new(target, Action::KillPredecessors);
         let Ok(end) = driver.step(step.clone(), WITHIN).await else { return };
         tracing::debug!(%step, %end, "ahead of need");
     }

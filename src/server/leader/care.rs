@@ -49,7 +49,7 @@ pub async fn mark(
     let cluster = tools.read(|state| state.cluster_of(&primary.server).map(|cluster| cluster.id.clone()));
     let cluster = cluster.ok_or_else(|| format!("{} is no member any more", primary.address))?;
     let driver = Driver::new(tools, tools.leads().term, Warrant::Primary(cluster, primary.server.clone()));
-    let step = Step { target: primary.target(), action: Action::Mark { claim, instead_of } };
+    let step = Step::new(primary.target(), Action::Mark { claim, instead_of });
     let end = driver.step(step.clone(), MARK).await.map_err(|why| why.to_string())?;
     tracing::info!(step = %step, end = %end, "a mark of whose this data is");
     match end.is_done() {

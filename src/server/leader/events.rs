@@ -29,7 +29,7 @@ impl Pass {
         };
         let (tools, primary) = (&self.tools, primary.target());
         let (driver, began_ms) = (Driver::new(tools, self.term, Warrant::Promoted(recovery)), tools.now_ms());
-        let step = Step { target: primary.clone(), action: Action::EnableEvents { events } };
+        let step = Step::new(primary.clone(), Action::EnableEvents { events });
         let end = match driver.step(step, ENABLE).await {
             Ok(end) => end,
             Err(why) => return tracing::info!(recovery, %why, "scheduled events are not enabled yet"),

@@ -16,7 +16,8 @@ use crate::{
             stages::{self, Next},
             warrant::Warrant,
         },
-        replicated::{Change, Job, Operation, StepRecord},
+        replicated::{Change, Deed, Job, Operation, StepRecord},
+        step::Chore,
         structure::Target,
     },
     model::server::ServerId,
@@ -29,7 +30,7 @@ use crate::{
 
 /// How often those who wait for an operation are told of jobs that have ended.
 const TELL: Duration = Duration::from_millis(300);
-/// How long an operation that is done waits until this node has seen it.
+/// How long a repair that is done waits until this node has seen what came of it.
 const SEEN: Duration = Duration::from_secs(2);
 /// Between two looks at that.
 const LOOK_AFTER: Duration = Duration::from_millis(5);
@@ -155,8 +156,8 @@ impl Worker {
                     Change::FinishOperation { operation: id, left, steps: all.steps }
                 }
                 Next::Finish => {
-                    let left = self.see(&operation).await;
-                    let left = if operation.each { left } else { Vec::new() };
+                    self.reread_binlogs(&operation).await;
+                    let left = if operation.each { self.see(&operation).await } else { Vec::new() };
                     Change::FinishOperation { operation: id, left, steps: Vec::new() }
                 }
             };
@@ -194,12 +195,21 @@ impl Worker {
         }
     }
 
+    /// What MariaDB has purged is read with the inventory only, and the next plan may come sooner.
+    async fn reread_binlogs(&self, operation: &Operation) {
+        let purges = |job: &&Job| matches!(job.deed, Deed::Tend { chore: Chore::PurgeLogs { .. }, .. });
+        let servers: Vec<ServerId> =
+            operation.stages.iter().flatten().filter(purges).map(|job| job.server.clone()).collect();
+        if !servers.is_empty() {
+            self.observer.inventory(servers).await;
+        }
+    }
+
     fn target(&self, server: &ServerId) -> Option<Target> {
         self.tools.read(|state| sequence::job::target(state, server))
     }
 
-    /// Until this node has seen the servers in their new places: what it saw before would be taken for a change by hand. Who was not
-    /// seen there in time, with how he stands.
+    /// Of an operation that goes on where a job fails: who is not seen in his new place in time, with how he stands.
     async fn see(&self, operation: &Operation) -> Vec<(ServerId, String)> {
         let mut missing: Vec<(ServerId, Target)> = operation
             .stages

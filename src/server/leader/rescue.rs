@@ -1,6 +1,8 @@
 //! What is mended besides a dead primary, as soon as a majority of the nodes sees the same: replicas of a dead source get new places,
 //! and a primary that lives the acknowledgements that its commits wait for.
 
+mod starved;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
@@ -13,18 +15,20 @@ use tokio::sync::mpsc;
 use super::{Leader, Message};
 use crate::{
     core::{
+        agreement::majority,
         analysis::{
             Code,
             ailing::{self, Ailing},
             observation::AttemptEnd,
         },
         plan::{
-            arrange::{self, Fleet, rescue},
+            arrange::{self, Fleet, Plan, rescue},
             mend, second_step,
+            starved::Waiting,
         },
         replicated::{
-            Change, Course, Operation, State,
-            command::{MENDING_LEVEL, OPERATIONS_LEVEL, StartOperation},
+            Agreement, Change, Course, Operation, State,
+            command::{AGREEMENT_LEVEL, MENDING_LEVEL, OPERATIONS_LEVEL, StartOperation},
         },
         structure::{Cluster, Durability},
     },
@@ -63,6 +67,7 @@ pub struct Rescues {
     running: bool,
     since: Arc<Mutex<Since>>,
     stepped: Arc<Mutex<BTreeMap<ClusterId, u64>>>,
+    waiting: Arc<Mutex<BTreeMap<ClusterId, Waiting>>>,
 }
 
 impl Rescues {
@@ -96,11 +101,13 @@ impl Leader {
             term: self.leadership.term,
             since: self.rescues.since.clone(),
             stepped: self.rescues.stepped.clone(),
+            waiting: self.rescues.waiting.clone(),
             inbox: self.inbox.clone(),
         };
         let inbox = self.inbox.clone();
         self.work.spawn(self.tools.task(async move {
             for id in clusters {
+                pass.feed_starved(&id).await;
                 pass.look(id).await;
             }
             let _ = inbox.send(Message::RescuesDone).await;
@@ -131,6 +138,7 @@ pub(super) struct Pass {
     since: Arc<Mutex<Since>>,
     /// When a second step was last looked for, this node's milliseconds.
     stepped: Arc<Mutex<BTreeMap<ClusterId, u64>>>,
+    waiting: Arc<Mutex<BTreeMap<ClusterId, Waiting>>>,
     pub(super) inbox: mpsc::Sender<Message>,
 }
 
@@ -144,26 +152,27 @@ impl Pass {
         let now_ms = self.log_now_ms();
         let was_tried = |state: &State, server: &ServerId| was_tried(state, server, now_ms);
         self.tools.read(|state| ailing.retain(|(code, server)| !(is_dead(code) && was_tried(state, server))));
-        if !ailing.is_empty() {
-            ailing = self.agreed(&id, ailing).await;
-        }
+        let agreed = if ailing.is_empty() { Vec::new() } else { self.agreed(&id, ailing).await };
         let steps = self.may_step(&id);
-        if ailing.is_empty() && !steps {
+        if agreed.is_empty() && !steps {
             return;
         }
         let Some(seen) = self.observer.look(id.clone()).await else { return };
         let facts = answering(&seen);
-        if steps && ailing.is_empty() && !seen.settles {
+        if steps && agreed.is_empty() && !seen.settles {
             return self.take_second_step(&id, &facts).await;
         }
-        let dead =
-            ailing.iter().filter(|(code, _)| is_dead(code)).map(|(_, server)| server.clone()).collect();
-        let others = ailing.iter().map(|(code, _)| *code).filter(|code| !is_dead(code));
+        let (dead, others): (Vec<_>, Vec<_>) = agreed.into_iter().partition(|agreed| is_dead(&agreed.code));
         let starts: Vec<StartOperation> = self.tools.read(|state| {
             let Some(cluster) = state.clusters.get(&id) else { return Vec::new() };
-            let mended = others.filter_map(|code| mended(state, cluster, code, &facts, now_ms));
-            plan(state, cluster, &dead, &facts).into_iter().chain(mended).collect()
+            let mended =
+                others.into_iter().filter_map(|agreed| mended(state, cluster, agreed, &facts, now_ms));
+            rescued(state, cluster, dead, &facts).into_iter().chain(mended).collect()
         });
+        self.start(&id, starts).await;
+    }
+
+    async fn start(&self, id: &ClusterId, starts: Vec<StartOperation>) {
         for start in starts {
             tracing::warn!(cluster = %id, wish = start.wish, "something is mended");
             let change = Change::StartOperation(Box::new(start));
@@ -210,16 +219,26 @@ impl Pass {
     }
 
     /// What of it a majority of the voters sees.
-    async fn agreed(&self, id: &ClusterId, ailing: Ailing) -> Ailing {
+    async fn agreed(&self, id: &ClusterId, ailing: Ailing) -> Vec<Agreement> {
         let voters = self.tools.ports.log.membership().voters;
-        let me = self.tools.node_id();
-        let others = voters.iter().filter(|node| **node != me).map(|node| {
-            let said = self.tools.ports.peers.ailing(*node, id.clone());
-            self.tools.within(ASK, said)
+        let asked = voters.iter().map(async |node| match *node == self.tools.node_id() {
+            true => Some((*node, ailing.clone())),
+            false => Some((
+                *node,
+                self.tools.within(ASK, self.tools.ports.peers.ailing(*node, id.clone())).await?.ok()?,
+            )),
         });
-        let said: Vec<Ailing> = join_all(others).await.into_iter().flatten().flatten().collect();
-        let counts = |one: &(Code, ServerId)| 1 + said.iter().filter(|words| words.contains(one)).count();
-        ailing.into_iter().filter(|one| counts(one) > voters.len() / 2).collect()
+        let said: Vec<(u64, Ailing)> = join_all(asked).await.into_iter().flatten().collect();
+        let agreement = |one: (Code, ServerId)| {
+            let nodes =
+                said.iter().filter(|(_, words)| words.contains(&one)).map(|(node, _)| *node).collect();
+            Agreement { code: one.0, subject: one.1, nodes }
+        };
+        ailing
+            .into_iter()
+            .map(agreement)
+            .filter(|agreed| agreed.nodes.len() >= majority(voters.len()))
+            .collect()
     }
 }
 
@@ -241,49 +260,49 @@ fn answering(seen: &Seen) -> BTreeMap<ServerId, ServerFacts> {
     answered.filter_map(|(server, o)| Some((server.clone(), o.facts.as_deref()?.clone()))).collect()
 }
 
+/// An operation that nobody asked for: what one server cannot do keeps no other one back.
+fn repair(
+    state: &State,
+    cluster: &Cluster,
+    (plan, wish): (Plan, String),
+    agreed: Vec<Agreement>,
+) -> StartOperation {
+    let agreed = if state.feature_level >= AGREEMENT_LEVEL { agreed } else { Vec::new() };
+    StartOperation { each: true, agreed, ..plan.into_operation(cluster, wish) }
+}
+
 /// What is to be done about a primary that lives; nothing where that was tried a moment ago.
 fn mended(
     state: &State,
     cluster: &Cluster,
-    code: Code,
+    agreed: Agreement,
     facts: &BTreeMap<ServerId, ServerFacts>,
     now_ms: u64,
 ) -> Option<StartOperation> {
-    let (jobs, wish) = mend::plan(state, &Fleet::new(cluster, facts), code)?;
+    let (jobs, wish) = mend::plan(state, &Fleet::new(cluster, facts), agreed.code)?;
     let mut recent = state.operations.values().filter(|operation| is_recent(operation, now_ms));
     let was_tried = recent.any(|operation| operation.wish == wish);
-    (!was_tried).then(|| StartOperation {
-        cluster: cluster.id.clone(),
-        epoch: cluster.epoch,
-        wish,
-        stages: vec![jobs],
-        through: BTreeSet::new(),
-        drained: BTreeSet::new(),
-        each: true,
-    })
+    let plan = Plan { stages: vec![jobs], ..Plan::default() };
+    (!was_tried).then(|| repair(state, cluster, (plan, wish), vec![agreed]))
 }
 
-fn plan(
+/// New places for the replicas of the sources that are agreed to be dead.
+fn rescued(
     state: &State,
     cluster: &Cluster,
-    dead: &BTreeSet<ServerId>,
+    agreed: Vec<Agreement>,
     facts: &BTreeMap<ServerId, ServerFacts>,
 ) -> Option<StartOperation> {
+    let dead: BTreeSet<ServerId> = agreed.iter().map(|agreed| agreed.subject.clone()).collect();
     let fleet = Fleet::new(cluster, facts).by(state);
-    let found = rescue::plan(&fleet, dead, |address| state.datacenter_of(address));
+    let found = rescue::plan(&fleet, &dead, |address| state.datacenter_of(address));
     found.left.iter().for_each(
         |why| tracing::warn!(cluster = %cluster.id, why, "a replica of a dead source stays behind"),
     );
     let plan = arrange::plan(&fleet, &found.edges).inspect_err(|why| tracing::warn!(%why, "no plan")).ok()?;
     let names: Vec<String> = dead.iter().map(|server| fleet.name(server)).collect();
     let replicas = if found.edges.len() == 1 { "its replica" } else { "the replicas" };
-    (!plan.stages.is_empty()).then(|| StartOperation {
-        cluster: cluster.id.clone(),
-        epoch: cluster.epoch,
-        wish: format!("{} is dead: give {replicas} another source", names.join(", ")),
-        stages: plan.stages,
-        through: plan.through,
-        drained: dead.clone(),
-        each: true,
-    })
+    let wish = format!("{} is dead: give {replicas} another source", names.join(", "));
+    (!plan.stages.is_empty())
+        .then(|| StartOperation { drained: dead, ..repair(state, cluster, (plan, wish), agreed) })
 }

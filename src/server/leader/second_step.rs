@@ -9,7 +9,7 @@ use super::{Message, rescue::Pass, start};
 use crate::{
     core::{
         analysis::Class,
-        plan::second_step,
+        plan::{revoked, second_step},
         replicated::{Kind, State, command::StartRecovery},
     },
     model::{
@@ -57,7 +57,7 @@ fn planned(
         generation: cluster.generation,
         subject: cluster.primary.clone()?,
         evidence: Vec::new(),
-        revoked: start::revoked(cluster),
+        revoked: revoked::of(cluster, |_| false),
         semi_sync: start::semi_sync(cluster),
         waived: Vec::new(),
         to: Some(better.server.clone()),

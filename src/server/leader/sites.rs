@@ -64,7 +64,9 @@ impl Survey {
     fn due(&self, state: &State, asked: &BTreeSet<ServerId>) -> Option<Vec<Target>> {
         state.policy.datacenter_query.as_ref().filter(|sql| **sql == self.sql)?;
         let members = state.clusters.values().flat_map(|cluster| cluster.members.values());
-        Some(members.filter(|member| !asked.contains(&member.server)).map(Member::target).collect())
+        // A binlog server answers any name with that name.
+        let due = members.filter(|member| !asked.contains(&member.server) && !member.is_binlog_server());
+        Some(due.map(Member::target).collect())
     }
 
     /// Who does not answer stays where it said last.

@@ -7,9 +7,10 @@ use crate::{
     core::{
         agreement::{self, Agreed, DatedVerdict},
         analysis::{Finding, Repair, Verdict, rows},
+        plan::revoked,
         refusal::Refusal,
-        replicated::{Change, Kind, Outcome, State, command::StartRecovery, recovery::Revoked},
-        structure::{Cluster, Durability, MemberState},
+        replicated::{Change, Kind, Outcome, State, command::StartRecovery},
+        structure::{Cluster, Durability},
     },
     model::server::ClusterId,
     raft::{Committed, ProposeError},
@@ -239,26 +240,13 @@ pub fn start_of(
         epoch: cluster.epoch,
         generation: cluster.generation,
         subject: cluster.primary.clone().expect("agreement is about a primary"),
+        revoked: revoked::by_verdicts(cluster, &evidence),
         evidence,
-        revoked: revoked(cluster),
         semi_sync: semi_sync(cluster),
         waived: Vec::new(),
         to: None,
         kill_writers: false,
     }
-}
-
-/// Direct replicas in service that have one source only. What another holds of a second source is nothing that this cluster
-/// could lose: it is no candidate, and is pointed with the others once there is a new primary.
-pub fn revoked(cluster: &Cluster) -> Vec<Revoked> {
-    let Some(primary) = &cluster.primary else { return Vec::new() };
-    cluster
-        .replicas_of(primary)
-        .filter(|m| {
-            m.channels <= 1 && !matches!(m.state, MemberState::Quarantined { .. } | MemberState::Replaced)
-        })
-        .map(|m| Revoked { target: m.target(), channel: m.channel.clone() })
-        .collect()
 }
 
 /// Semi-sync in force.

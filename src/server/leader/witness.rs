@@ -10,7 +10,7 @@ use crate::{
     core::{
         agreement::{self, DatedVerdict},
         operation::{sequence, warrant::Warrant},
-        plan::{choose::Sets, preview::Previewed, witness},
+        plan::{choose::Sets, preview::Previewed, revoked, witness},
         refusal::Refusal,
         replicated::{Change, Kind, Outcome, State, command::CallWitness},
         structure::{Cluster, Witness},
@@ -117,7 +117,7 @@ impl Call {
             to: None,
             waived: Vec::new(),
             kill_writers: false,
-            revoked: start::revoked(&self.cluster),
+            revoked: revoked::of(&self.cluster, |_| false),
             semi_sync: start::semi_sync(&self.cluster),
         };
         let (replica, candidate) =

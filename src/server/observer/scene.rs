@@ -359,6 +359,11 @@ impl Scene {
             let measured = channels.find(|c| matches!(c.lag_by, LagBy::Heartbeat | LagBy::Query))?;
             Some((server.clone(), measured.lag_s?))
         });
+        let passing_all = self.observations.iter().filter(|(_, seen)| {
+            seen.facts.as_ref().is_some_and(|facts| {
+                facts.log_replica_updates && matches!(&facts.channels[..], [only] if !only.filtered)
+            })
+        });
         Seen {
             observations: self.observations.clone(),
             now_ms,
@@ -372,6 +377,7 @@ impl Scene {
                 marks: marks.collect(),
                 unlogged: unlogged.collect(),
                 lags: lags.collect(),
+                passing_all: passing_all.map(|(server, _)| server.clone()).collect(),
             },
         }
     }

@@ -247,6 +247,7 @@ pub fn complete(seen: &Observation, mut facts: ServerFacts) -> ServerFacts {
         if facts.durability.is_none() {
             facts.alliance = facts.alliance.or_else(|| before.alliance.clone());
         }
+        facts.purged = facts.purged.or_else(|| before.purged.clone());
         facts.replicas = facts.replicas.or_else(|| before.replicas.clone());
         facts.dump_clients = facts.dump_clients.or_else(|| before.dump_clients.clone());
         facts.durability = facts.durability.or(before.durability);

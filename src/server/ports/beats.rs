@@ -79,7 +79,10 @@ async fn read(
         Some(session) => session,
         None => Session::open(&target.address, account, &SessionOptions::new(Purpose::Probe, node)).await?,
     };
-    let sets = session.run(&source.sql(), WITHIN).await;
+    let sets = match session.version().is_binlog_server() {
+        true => Err(SessionError::Protocol("a binlog server has no tables".into())),
+        false => session.run(&source.sql(), WITHIN).await,
+    };
     *held = Some(session);
     understood(source, sets?.last())
 }

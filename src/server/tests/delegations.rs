@@ -30,7 +30,7 @@ fn follower() -> (Arc<World>, Answers, u64) {
 /// The fence of its old primary, as the leader of `term` asks for it.
 fn fence(world: &World, recovery: u64, term: u64) -> Delegation {
     let target = world.recovery(recovery).old_primary;
-    let step = Step { target, action: Action::Fence };
+    let step = Step::new(target, Action::Fence);
     Delegation { recovery, term, step, within: Duration::from_secs(1) }
 }
 
@@ -95,10 +95,7 @@ async fn what_is_given_up_meanwhile_has_nothing_fenced() {
 async fn nothing_but_the_fence_of_the_old_primary_is_delegated() {
     let (world, answers, id) = follower();
     let fence = fence(&world, id, 2);
-    let another = Step {
-        target: samples::member(crate::model::server::Flavor::MySql, 2).target(),
-        ..fence.step.clone()
-    };
+    let another = Step { target: samples::member(Flavor::MySql, 2).target(), ..fence.step.clone() };
     let writable = Step {
         action: Action::MakeWritable { must_hold: GtidSet::empty(Flavor::MySql) },
         ..fence.step.clone()

@@ -28,6 +28,7 @@ async fn a_pause_of_this_node_takes_nothing_back() {
         through: [].into(),
         drained: [].into(),
         each: false,
+        agreed: Vec::new(),
     })));
     let Outcome::Done { id, .. } = started else { panic!("not started: {started:?}") };
     let course = world.ended(id).await;

@@ -37,10 +37,7 @@ use crate::{
     },
     probe::{ProbeEvent, ProbeSettings, ProbeTarget},
     raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, ReadError},
-    server::{
-        leader,
-        ports::{Delegation, Host, Judged, Log, Peers, Ports, Probe, Said, Servers, Stamp},
-    },
+    server::ports::{Delegation, Host, Judged, Log, Peers, Ports, Probe, Said, Servers, Stamp},
     session,
 };
 
@@ -262,7 +259,7 @@ pub fn start(kind: Kind) -> StartRecovery {
         generation: cluster.generation,
         subject: samples::id(1),
         evidence,
-        revoked: leader::start::revoked(&cluster),
+        revoked: crate::core::plan::revoked::of(&cluster, |_| false),
         semi_sync: None,
         waived: vec![],
         to: None,

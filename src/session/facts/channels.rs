@@ -117,7 +117,7 @@ fn receiver(row: &Row<'_>) -> Receiver {
     }
 }
 
-fn error(row: &Row<'_>, number: &str, text: &str) -> Option<(u32, String)> {
+pub(super) fn error(row: &Row<'_>, number: &str, text: &str) -> Option<(u32, String)> {
     let number: u32 = row.number(number)?;
     (number != 0).then(|| (number, row.words(text, ERROR_MAX)))
 }

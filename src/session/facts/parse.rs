@@ -33,6 +33,10 @@ pub(super) struct Answers<'a> {
 }
 
 impl<'a> Answers<'a> {
+    pub(super) fn new(flavor: Flavor, parts: &'a [(Part, String)], sets: &'a [ResultSet]) -> Self {
+        Self { flavor, parts, sets }
+    }
+
     pub(super) fn of(&self, part: Part) -> Option<&'a ResultSet> {
         self.sets.get(self.parts.iter().position(|(p, _)| *p == part)?)
     }
@@ -54,7 +58,7 @@ pub(super) fn facts(
         let what = format!("the server gave {} answers to {} statements", sets.len(), parts.len());
         return Err(SessionError::Protocol(what));
     }
-    let answers = Answers { flavor: profile.flavor, parts, sets };
+    let answers = Answers::new(profile.flavor, parts, sets);
     let variables =
         answers.of(Part::Variables).and_then(ResultSet::first).ok_or_else(|| missing("variables"))?;
     let status = Status(answers.of(Part::Status));
@@ -70,7 +74,7 @@ pub(super) fn facts(
         Flavor::MariaDb => {
             let mut executed = gtids("gtid_binlog_state")?;
             executed.merge(&gtids("gtid_replica_pos")?);
-            (executed, None)
+            (executed, before_the_oldest_binlog(&answers))
         }
     };
     let connections = status.number("threads_connected").zip(variables.number("max_connections"));
@@ -111,6 +115,12 @@ pub(super) fn facts(
             .zip(profile.alliance)
             .and_then(|(set, kind)| alliance::read(kind, set)),
     })
+}
+
+/// The event's text is `[0-1-100,1-2-7]`.
+fn before_the_oldest_binlog(answers: &Answers<'_>) -> Option<GtidSet> {
+    let list = answers.of(Part::Purged)?.rows().find(|row| row.get("event_type") == Some("Gtid_list"))?;
+    answers.gtids(list.get("info")?.strip_prefix('[')?.strip_suffix(']')?).ok()
 }
 
 /// Counters, by lower-case name.

@@ -3,6 +3,7 @@
 
 use quorate::{
     core::{
+        plan::rejoin::SOURCE_REFUSES,
         replicated::{Course, Ending, Recovery},
         structure::{Durability, Member, MemberState},
     },
@@ -100,7 +101,9 @@ fn lost_its_tail(world: &World, primary: ServerNo) -> bool {
     // what comes behind those, and never acknowledge them.
     let more = |other: &crate::fleet::SimServer| {
         let theirs = other.log.executed_as_read().written_by(&server.spec.identity());
-        let refused = |error: &Option<(u32, String)>| error.as_ref().is_some_and(|(code, _)| *code == 1236);
+        let refused = |error: &Option<(u32, String)>| {
+            error.as_ref().is_some_and(|(code, _)| SOURCE_REFUSES.contains(code))
+        };
         !own.contains(&theirs)
             || other.channels.iter().any(|channel| refused(&channel.receiver_error))
             || (server.power_failed_ms.is_some() && other.log.differs_from(&server.log))

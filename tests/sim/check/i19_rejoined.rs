@@ -62,7 +62,7 @@ impl Check for Rejoined {
         server.log.entries().iter().for_each(|entry| written.merge(&entry.txn.gtid));
         let lost = primary.log.executed_as_read().written_by(&server.spec.identity()).subtract(&written);
         let is_refused =
-            server.channels.iter().any(|channel| matches!(channel.receiver_error, Some((1236, _))));
+            server.channels.iter().any(|channel| matches!(channel.receiver_error, Some((1236 | 13_114, _))));
         match stage {
             OrderStage::Quarantined { errant, .. } if errant.is_empty() && lost.is_empty() && !is_refused => {
                 return Err(format!("server {} is set aside for what it holds", target.0));

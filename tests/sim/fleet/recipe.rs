@@ -350,11 +350,22 @@ impl<W: Wire> Run<'_, W> {
                 let own = Some(report.note.clone()).filter(|note| !note.is_empty());
                 let note = own.into_iter().chain(self.notes).collect::<Vec<_>>().join("; ");
                 let held_off = self.held_off.then(|| "a lock holds writes off".to_owned());
-                StepEnd::Done(StepReport { note, held_off, ..report })
+                let held_off = held_off.filter(|_| !self.step.brief);
+                let facts =
+                    report.facts.map(|facts| if self.step.brief { Box::new(briefly(*facts)) } else { facts });
+                StepEnd::Done(StepReport { note, held_off, facts, ..report })
             }
             other => other,
         }
     }
+}
+
+/// Without what a brief step does not ask for.
+fn briefly(mut facts: ServerFacts) -> ServerFacts {
+    let semi = &mut facts.semi_sync;
+    (semi.source_status, semi.source_clients, semi.source_waiting, semi.replica_status) =
+        (None, None, None, None);
+    ServerFacts { started_at_s: None, uptime_s: None, connections: None, claims: None, ..facts }
 }
 
 /// What a session sets for itself, or asks, changes no server.

@@ -30,7 +30,7 @@ pub(super) fn account(access: &Access) -> Found {
 pub(super) fn tls(server: &Server<'_>) -> Found {
     let encrypts = |on: bool| server.channel.is_some_and(|channel| channel.tls == on);
     let Some(access) = server.access else { return Vec::new() };
-    if encrypts(true) && !access.offers_tls {
+    if encrypts(true) && !access.offers_tls && !server.member.is_binlog_server() {
         let mend = "set ssl_cert, ssl_key and ssl_ca in its file and restart it".to_owned();
         let what = "it replicates over TLS and offers none itself: as primary it would send everything in clear text";
         return vec![(what.to_owned(), mend)];

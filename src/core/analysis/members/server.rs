@@ -165,6 +165,7 @@ impl<'a> Server<'a> {
                 .source
                 .is_some_and(|source| self.cluster.primary.as_ref() == Some(&source.server))
                 && self.channel.as_ref().is_some_and(lost),
+            binlog_server_lost: self.member.is_binlog_server() && self.channel.as_ref().is_some_and(lost),
             formats: super::unlike::formats(self),
         }
     }

@@ -96,5 +96,8 @@ pub(super) fn formats(s: &Server<'_>) -> [bool; 3] {
 }
 
 fn series(s: &Server<'_>) -> BTreeSet<(u16, u16)> {
-    logging(s).map(|facts| (facts.version.number.0, facts.version.number.1)).collect()
+    logging(s)
+        .filter(|facts| !facts.version.is_binlog_server())
+        .map(|facts| (facts.version.number.0, facts.version.number.1))
+        .collect()
 }

@@ -52,7 +52,18 @@ impl Machine {
             Action::EnableSemiSyncSource { acks },
             self.in_pause(QUICK_MS, context),
         )];
-        for acker in decision.ackers.clone() {
+        effects.extend(self.point_ackers(context));
+        effects
+    }
+
+    /// At the candidate; one that is on its way there is left to that.
+    pub(super) fn point_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        let (decision, mut effects) = (self.decided(), Vec::new());
+        for acker in decision.ackers {
+            let mut running = self.running.values();
+            if running.any(|r| r.purpose == Purpose::Acker && r.step.target.server == acker.target.server) {
+                continue;
+            }
             self.touched.insert(acker.target.server.clone());
             let action = self.point_at(&decision.candidate, &acker.channel, Some(true), None);
             effects.push(self.run(Purpose::Acker, acker.target, action, self.in_pause(POINT_MS, context)));

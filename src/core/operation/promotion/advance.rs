@@ -154,7 +154,7 @@ impl Machine {
     /// What a fence met that took effect is on record, with what it does not hold. That nobody reached a dead server goes without
     /// saying.
     fn record_fence(&self, node: u64, end: &StepEnd, context: &Context<'_>) -> Option<Effect> {
-        let step = Step { target: self.recovery.old_primary.clone(), action: Action::Fence };
+        let step = Step::new(self.recovery.old_primary.clone(), Action::Fence);
         let record = StepRecord { node, ..self.record(context, &step, end, self.since_ms) };
         end.is_done().then(|| Effect::Record(vec![record]))
     }

@@ -143,7 +143,8 @@ impl Machine {
         let may_close = !self.was_written_to && context.state.feature_level >= TAKE_BACK_LEVEL;
         if self.tries < TRIES && !(may_close && self.pause_is_over(context)) {
             self.try_again_ms = Some(context.now_ms + AGAIN_MS);
-            return Vec::new();
+            // The proof waits for an acknowledgement, and holds up whatever follows it there: an acker may have been stopped since.
+            return if self.tries == 1 { self.point_ackers(context) } else { Vec::new() };
         }
         if !may_close {
             return self.finish(Ending::Failed, why, context);

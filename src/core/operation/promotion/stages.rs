@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{
     core::{
         operation::promotion::{Context, Effect, Machine, Purpose, Stage},
-        plan::choose,
+        plan::choose::{self, second_tier},
         replicated::{
             Change,
             recovery::{Decision, Ending, Kind, Revoked},
@@ -83,17 +83,28 @@ impl Machine {
             effects.push(self.fence_everywhere(context));
         }
         for Revoked { target, channel } in revoked {
-            self.touched.insert(target.server.clone());
+            let action = if self.is_fed(&target.server, context) {
+                Action::ReadFacts
+            } else {
+                self.touched.insert(target.server.clone());
+                Action::StopReceiver { channel }
+            };
             let deadline = self.policy.revoke_deadline_ms + SLOW_STOP_MS;
-            effects.push(self.run(Purpose::Revoke, target, Action::StopReceiver { channel }, deadline));
+            effects.push(self.run(Purpose::Revoke, target, action, deadline));
         }
         effects.extend(self.maybe_decide(context));
         effects
     }
 
+    fn is_fed(&self, server: &ServerId, context: &Context<'_>) -> bool {
+        let cluster = context.state.clusters.get(&self.recovery.cluster);
+        let member = cluster.and_then(|cluster| Some((cluster, cluster.members.get(server)?)));
+        member.is_some_and(|(cluster, member)| second_tier::is_fed(cluster, &self.recovery, member))
+    }
+
     pub(super) fn fence_everywhere(&mut self, context: &Context<'_>) -> Effect {
         context.fencers.iter().for_each(|node| self.fences.asked(*node));
-        let step = Step { target: self.recovery.old_primary.clone(), action: Action::Fence };
+        let step = Step::new(self.recovery.old_primary.clone(), Action::Fence);
         Effect::FenceEverywhere { step, deadline_ms: self.policy.revoke_deadline_ms }
     }
 
@@ -274,7 +285,9 @@ impl Machine {
         let holds = self.sets.facts.get(&candidate.server).is_some_and(|facts| {
             let detached = facts.channels.is_empty();
             let held = if detached { facts.executed.clone() } else { facts.in_hand() };
-            held.contains(&decision.must_hold) || self.is_switchover()
+            held.contains(&decision.must_hold)
+                || self.is_switchover()
+                || !detached && self.is_fed(&candidate.server, context)
         });
         if !holds && self.waiting_for(Purpose::Revoke) {
             return Vec::new();

@@ -9,7 +9,7 @@ use crate::{
             Change,
             recovery::{Ending, Revoked},
         },
-        step::{Action, Step, StepEnd},
+        step::{Action, SourceOptions, Step, StepEnd},
         structure::{MemberState, Target},
     },
     mistake::{Mistake, planted},
@@ -46,13 +46,12 @@ impl Machine {
         let fence_unknown = self.fences.may_still_land();
         let mut effects =
             vec![Effect::Propose(Change::BeginUndo { recovery: self.recovery.id, why, fence_unknown })];
-        let old = self.recovery.old_primary.clone();
         for revoked in self.recovery.revoked.clone() {
             let seen = self.sets.facts.contains_key(&revoked.target.server);
             let forgotten = !seen && planted(Mistake::UndoForgetsUnknownStops);
             if self.touched.contains(&revoked.target.server) && !forgotten {
                 let action = self.source_side_before(&revoked.target.server);
-                let action = action.unwrap_or_else(|| self.undo_action(&revoked, &old));
+                let action = action.unwrap_or_else(|| self.undo_action(&revoked, context));
                 effects.push(self.run(Purpose::Undo, revoked.target, action, UNDO_STEP_MS));
             }
         }
@@ -133,15 +132,16 @@ impl Machine {
     // ---- The replicas.
 
     /// Whoever may have been pointed at the candidate, or detached, is pointed back; the others' receivers start.
-    fn undo_action(&self, revoked: &Revoked, old: &Target) -> Action {
+    fn undo_action(&self, revoked: &Revoked, context: &Context<'_>) -> Action {
+        let options = self.way_home(&revoked.target.server, context);
         // A predecessor may have gone further with one that was passed over since, and what this one superseded may have
         // pointed anybody at a candidate of its own.
         let before = self.moved.contains(&revoked.target.server)
             || (self.resumed && !self.recovery.passed_over.is_empty());
-        // Read by this one, behind the end of the other's sessions: it follows the old primary still.
+        // Read by this one, behind the end of the other's sessions: it follows its source still.
         let stayed = self.sets.facts.get(&revoked.target.server).is_some_and(|facts| {
             let channel = facts.channels.iter().find(|channel| channel.name == revoked.channel);
-            channel.is_some_and(|channel| channel.source == old.address)
+            channel.is_some_and(|channel| channel.source == options.source)
         });
         let moved = before
             || (self.recovery.supersedes.is_some() && !stayed)
@@ -149,14 +149,21 @@ impl Machine {
                 let is = |server: &ServerId| server == &revoked.target.server;
                 is(&d.candidate.server) || d.ackers.iter().any(|a| is(&a.target.server))
             });
+        let channel = revoked.channel.clone();
         match moved {
-            true => match self.point_at(old, &revoked.channel, None, None) {
-                Action::Point { channel, options, semi_sync_replica, .. } => {
-                    Action::Point { channel, options, semi_sync_replica, wait: false }
-                }
-                other => other,
-            },
-            false => Action::StartReceiver { channel: revoked.channel.clone() },
+            true => Action::Point { channel, options, semi_sync_replica: None, wait: false },
+            false => Action::StartReceiver { channel },
+        }
+    }
+
+    /// To the old primary; of the second tier to the source on record.
+    fn way_home(&self, server: &ServerId, context: &Context<'_>) -> SourceOptions {
+        let old = &self.recovery.old_primary;
+        let cluster = context.state.clusters.get(&self.recovery.cluster);
+        let source = cluster.and_then(|cluster| cluster.between(&old.server, cluster.members.get(server)?));
+        match source {
+            Some(source) => SourceOptions::to(source, &self.policy),
+            None => SourceOptions::of(&old.address, &self.policy),
         }
     }
 
@@ -180,7 +187,7 @@ impl Machine {
         let revoked = self.recovery.revoked.iter().find(|r| restored && &r.target.server == server).cloned();
         let mut effects = Vec::new();
         if let Some(revoked) = revoked {
-            let action = self.undo_action(&revoked, &self.recovery.old_primary);
+            let action = self.undo_action(&revoked, context);
             effects.push(self.run(Purpose::Undo, revoked.target, action, UNDO_STEP_MS));
         }
         effects.extend(self.maybe_finish_undo(context));
@@ -199,7 +206,7 @@ impl Machine {
             }
         }
         due.into_iter()
-            .map(|Step { target, action }| self.run(Purpose::Undo, target, action, UNDO_STEP_MS))
+            .map(|Step { target, action, .. }| self.run(Purpose::Undo, target, action, UNDO_STEP_MS))
             .collect()
     }
 

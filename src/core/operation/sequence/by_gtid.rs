@@ -39,7 +39,7 @@ enum At {
 impl Sequence for ByGtid {
     fn next(&mut self, last: Ended, now: &Now<'_>) -> Result<Turn, String> {
         let (at, turn) = match mem::replace(&mut self.at, At::Waited) {
-            At::Waited => (At::SourceRead, Turn::read(&self.way.source)),
+            At::Waited => (At::SourceRead, Turn::read_briefly(&self.way.source)),
             At::SourceRead => self.compare(&facts(last)?, now)?,
             At::Stopped(above) => {
                 (self.below, self.pause_ms) = (facts(last)?, LOOK_AFTER_MS);
@@ -92,11 +92,12 @@ impl ByGtid {
         if found.is_some_and(|found| found.receiver != Receiver::Stopped) {
             return Ok((
                 At::Stopped(above.clone()),
-                Turn::run(server, Action::StopReceiver { channel }, STEP_MS),
+                Turn::run_briefly(server, Action::StopReceiver { channel }, STEP_MS),
             ));
         }
-        let options = SourceOptions::of(&source.address, &now.state.policy);
+        let member = cluster.members.get(&source.server).ok_or("its source is no member any more")?;
+        let options = SourceOptions::to(member, &now.state.policy);
         let point = Action::Point { channel, options, semi_sync_replica: None, wait: true };
-        Ok((At::Pointed, Turn::run(server, point, POINT_MS)))
+        Ok((At::Pointed, Turn::run_briefly(server, point, POINT_MS)))
     }
 }

@@ -82,7 +82,7 @@ impl Sequence for Follow {
     fn next(&mut self, last: Ended, now: &Now<'_>) -> Result<Turn, String> {
         let Move { server, channel, source, .. } = &self.way;
         let (at, turn) = match &mut self.at {
-            At::Begun => (At::Read, Turn::read(server)),
+            At::Begun => (At::Read, Turn::read_briefly(server)),
             At::Read => {
                 let below = facts(last)?;
                 if self.back && below.channel(channel).is_some_and(|found| only_stands(found, source)) {

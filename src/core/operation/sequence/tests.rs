@@ -26,7 +26,7 @@ fn played(sequence: &mut dyn Sequence, mut answer: impl FnMut(u32, &Action) -> E
         let turn = sequence.next(last, &Now { state: &state, ms });
         last = Ok(StepReport::default());
         match turn {
-            Ok(Turn::Run(Step { target, action }, _)) => {
+            Ok(Turn::Run(Step { target, action, .. }, _)) => {
                 let n = target.identity.server_id;
                 last = answer(n, &action);
                 match action {

@@ -54,5 +54,5 @@ pub fn plan(fleet: &Fleet<'_>, acks: u32) -> Result<Plan, Refusal> {
 }
 
 fn may_acknowledge(seat: &Seat<'_>) -> bool {
-    seat.member.state == MemberState::Normal && seat.receives().is_some()
+    seat.member.state == MemberState::Normal && seat.receives().is_some() && !seat.member.is_binlog_server()
 }

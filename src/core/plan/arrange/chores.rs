@@ -59,6 +59,14 @@ pub fn plan(
     }
     let seat = fleet.seat(server)?;
     let name = &seat.member.address;
+    if seat.member.is_binlog_server()
+        && !matches!(want, Want::Start | Want::Stop | Want::Restart | Want::PurgeLogs(_))
+    {
+        let why = format!(
+            "{name} is a binlog server: it can be moved, stopped, started and purged, and nothing else"
+        );
+        return Err(Refusal::Invalid(why));
+    }
     let job =
         |chore: Chore, back: Option<Chore>| Job { server: server.clone(), deed: Deed::Tend { chore, back } };
     let replicate =
@@ -179,9 +187,7 @@ fn source_has_all(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<(), Refusal> {
             "the source of {address} does not answer, and could send nothing again"
         )));
     };
-    let applied = seat.facts.map(|facts| &facts.executed);
-    let gone = above.purged.as_ref().zip(applied).map(|(purged, applied)| purged.subtract(applied));
-    match gone.filter(|gone| !gone.is_empty()) {
+    match seat.facts.and_then(|facts| above.has_purged_for(&facts.executed)) {
         None => Ok(()),
         Some(gone) => {
             let why = format!(

@@ -62,6 +62,7 @@ fn hinders(seat: &Seat<'_>, primary: &ServerId, of_primary: &ServerFacts) -> Opt
         (!more.is_empty()).then(|| format!("it holds {more}, which would spread"))
     };
     let checks = [
+        (seat.member.is_binlog_server(), "it is a binlog server, and could never take its place"),
         (seat.source != Some(primary), "it is no direct replica of the primary"),
         (!of_primary.channels.is_empty(), "the primary replicates from another server already"),
         (

@@ -24,6 +24,11 @@ pub fn hinders<'a>(
     source: &Seat<'a>,
     facts: &ServerFacts,
 ) -> Option<String> {
+    if source.member.is_binlog_server() {
+        let why = "it replicates by file and position, and a binlog server serves by GTID only: switch it first (CHANGE MASTER TO \
+                   MASTER_USE_GTID=slave_pos)";
+        return Some(why.to_owned());
+    }
     let logs = facts.log_bin && facts.log_replica_updates;
     if way.fleet.marked && logs || guide(way, replica, source).is_some() {
         return None;

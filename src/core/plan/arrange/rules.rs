@@ -67,7 +67,7 @@ pub(super) fn may_follow_on<'a>(way: &Way<'a>, replica: &Seat<'a>, source: &Seat
         is_movable(way, replica, source, below),
         serves(way, source, above),
         replica.receives().and_then(|channel| stop_would_strand(below, channel)),
-        suits(below, above),
+        suits(below, written_by(fleet, source).unwrap_or(above)),
         stands_still(fleet, replica, source, below, above),
         holds_what_is_needed(below, above),
         holds_nothing_more(fleet, replica, source, below, above),
@@ -124,6 +124,9 @@ pub fn may_leave(replica: &Seat<'_>) -> Result<(), String> {
     let facts = in_service(replica)?;
     let address = &replica.member.address;
     match (&facts.channels[..], &facts.alliance) {
+        _ if replica.member.is_binlog_server() => Err(format!(
+            "{address} is a binlog server, which would forget its account, too; `quorate replica stop {address}` stops it"
+        )),
         (_, Some(alliance)) => {
             Err(format!("{address} is a member of {alliance}, which replicates by itself"))
         }
@@ -174,10 +177,16 @@ fn serves(way: &Way<'_>, source: &Seat<'_>, facts: &ServerFacts) -> Option<Strin
     (!replicates(source) && !will).then(|| format!("{address} does not replicate itself"))
 }
 
+/// Whose binlogs a source serves: its own, but a binlog server those of the nearest server above it.
+fn written_by<'a>(fleet: &Fleet<'a>, source: &Seat<'a>) -> Option<&'a ServerFacts> {
+    let above = iter::successors(Some(source), |seat| fleet.seat(seat.source?).ok());
+    above.take(fleet.len()).find(|seat| !seat.member.is_binlog_server())?.facts
+}
+
 /// Version, binlog format, filters.
 fn suits(below: &ServerFacts, above: &ServerFacts) -> Option<String> {
     let series = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
-    if series(below) < series(above) {
+    if series(below) < series(above) && !below.version.is_binlog_server() {
         return Some(format!("it runs {}, an older series than {}", below.version, above.version));
     }
     let by_gtid = below.channels.iter().all(|channel| channel.by_gtid);
@@ -221,8 +230,8 @@ fn stands_still(
 }
 
 fn holds_what_is_needed(below: &ServerFacts, above: &ServerFacts) -> Option<String> {
-    let gone = above.purged.as_ref()?.subtract(&below.in_hand());
-    (!gone.is_empty()).then(|| format!("it needs {gone}, which that one has purged from its binlogs"))
+    let gone = above.has_purged_for(&below.in_hand())?;
+    Some(format!("it needs {gone}, which that one has purged from its binlogs"))
 }
 
 /// What only one of the two holds, and the primary does not: it would never come, or would spread.

@@ -310,6 +310,7 @@ fn who_was_drained_and_who_was_detached_find_back() {
             through: BTreeSet::new(),
             each: false,
             drained: ids(drained).into_iter().collect(),
+            agreed: Vec::new(),
             stage: 1,
             course: Course::Done,
             by: String::new(),

@@ -103,5 +103,10 @@ fn errant_of(candidate: &Candidate<'_>, sets: &Sets) -> GtidSet {
     if let Some(old) = &sets.old_primary {
         elsewhere.merge(old);
     }
-    candidate.in_hand.written_by(&candidate.facts.identity).subtract(&elsewhere)
+    let mut own = candidate.in_hand.written_by(&candidate.facts.identity).subtract(&elsewhere);
+    if let Some((source, old)) = candidate.behind.zip(sets.old_primary.as_ref()) {
+        // All replicas of that one hold it, and it is none the less errant.
+        own.merge(&candidate.in_hand.written_by(&source.identity).subtract(old));
+    }
+    own
 }

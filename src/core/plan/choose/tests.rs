@@ -1,5 +1,7 @@
 //! Every rule of the choice of a new primary: who is passed over and why, who comes first, what is refused.
 
+mod second_tier;
+
 use super::*;
 use crate::{
     core::{

@@ -3,11 +3,12 @@
 use super::{Context, Done, members::unknown};
 use crate::{
     core::{
+        agreement::majority,
         refusal::Refusal,
         replicated::{
             audit::EventKind,
             command::{MENDING_LEVEL, StartOperation},
-            operation::{Course, Deed, Job, Operation},
+            operation::{Agreement, Course, Deed, Job, Operation},
             recovery::{Revoked, StepRecord},
             state::State,
         },
@@ -45,6 +46,7 @@ impl State {
             through: start.through.clone(),
             drained: start.drained.clone(),
             each: start.each,
+            agreed: start.agreed.clone(),
             stage: 0,
             course: Course::Running,
             by: context.command.by.clone(),
@@ -55,13 +57,30 @@ impl State {
             ended_ms: None,
         };
         self.check_jobs(cluster, &operation)?;
+        let agreed = start.agreed.iter().map(|agreed| self.check_agreement(cluster, agreed));
+        let agreed = agreed.collect::<Result<String, Refusal>>()?;
         let (id, name) = (operation.id, operation.cluster.clone());
-        let text = format!("operation {id} started: {}", operation.wish);
+        let text = format!("operation {id} started: {}{agreed}", operation.wish);
         self.operations.insert(id, operation);
         self.audit(context, EventKind::OperationStarted, Some(&name), None, None, text);
         let durability = self.with_operations(&name, self.clusters[&name].durability.clone());
         self.set_durability(context, &name, &durability)?;
         Ok(Done { id: Some(id), ..Done::default() })
+    }
+
+    /// P2: only voters count. What they saw, for the end of a sentence.
+    fn check_agreement(&self, cluster: &Cluster, agreed: &Agreement) -> Result<String, Refusal> {
+        let Agreement { code, subject, nodes } = agreed;
+        let member = cluster.members.get(subject).ok_or_else(|| unknown("server", &subject.0))?;
+        let (saw, others): (Vec<u64>, Vec<u64>) = self.voters.keys().partition(|node| nodes.contains(node));
+        let need = majority(self.voters.len());
+        if saw.len() < need {
+            let missing = others.into_iter().map(|node| (node, format!("does not see {code}"))).collect();
+            let (have, voters) = (saw.len() as u32, self.voters.len() as u32);
+            return Err(Refusal::NoMajority { have, need: need as u32, voters, missing });
+        }
+        let saw: Vec<String> = saw.iter().map(u64::to_string).collect();
+        Ok(format!("; {code} of {}, seen by nodes {}", member.address, saw.join(", ")))
     }
 
     fn check_jobs(&self, cluster: &Cluster, operation: &Operation) -> Result<(), Refusal> {
@@ -311,6 +330,7 @@ mod tests {
     use super::*;
     use crate::{
         core::{
+            analysis::Code,
             replicated::{Change, Command, Outcome, Recovery},
             samples,
         },
@@ -340,6 +360,7 @@ mod tests {
             through: through.iter().map(|n| samples::id(*n)).collect(),
             drained: BTreeSet::new(),
             each: false,
+            agreed: Vec::new(),
         }))
     }
 
@@ -361,6 +382,22 @@ mod tests {
                 Outcome::Refused(Refusal::Held { by, .. }) => assert!(by.starts_with("operation 1"), "{by}"),
                 other => panic!("{server}: {other:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_repair_needs_a_majority_of_the_voters_and_names_it() {
+        for (nodes, started) in [(vec![1], false), (vec![1, 9], false), (vec![1, 3], true)] {
+            let voters = (1..=3).map(|node| (node, String::new())).collect();
+            let mut state = State { voters, feature_level: 7, ..state() };
+            let Change::StartOperation(mut repair) = start(3, 2, &[]) else { panic!("it starts one") };
+            let (code, subject) = (Code::DeadIntermediateSource, samples::id(4));
+            repair.agreed = vec![Agreement { code, subject, nodes: nodes.iter().copied().collect() }];
+            let change = Change::StartOperation(repair);
+            assert_eq!(change.level(), 7);
+            assert_eq!(is_done(&apply(&mut state, 10, change)), started, "{nodes:?}");
+            let told = "DeadIntermediateSource of db4:3306, seen by nodes 1, 3";
+            assert_eq!(state.audit.iter().any(|entry| entry.text.ends_with(told)), started);
         }
     }
 

@@ -51,7 +51,7 @@ impl Pass {
                     && channel.is_from(&made.old_primary.identity, &made.old_primary.address)
             })?;
             let action = Action::Detach { channel: left.name.clone(), until: decision.must_hold.clone() };
-            Some((made.id, Step { target: primary.target(), action }))
+            Some((made.id, Step::new(primary.target(), action)))
         })
     }
 }

@@ -28,7 +28,7 @@ impl Pass {
         let driver =
             Driver::new(&self.tools, self.term, Warrant::Primary(cluster.id.clone(), primary.server.clone()));
         let name = self.tools.ports.host.unique().replace('-', "");
-        let step = Step { target: primary.target(), action: Action::Tend(Chore::Mark { name }) };
+        let step = Step::new(primary.target(), Action::Tend(Chore::Mark { name }));
         let Ok(end) = driver.step(step, WITHIN).await else { return };
         if !end.is_done() {
             tracing::info!(cluster = %cluster.id, %end, "no mark was written into its binlog");

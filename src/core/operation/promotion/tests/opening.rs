@@ -240,3 +240,14 @@ fn while_an_opening_hangs_the_old_primary_is_fenced_until_that_is_done() {
         assert_eq!(fenced, [true, true, false], "{hangs}");
     }
 }
+
+#[test]
+fn a_proof_that_waits_has_the_ackers_pointed_again() {
+    let mut world = upgraded(Kind::Failover, Some((1, vec![id(2), id(3)])));
+    world.ends.insert(("verify_write", id(2)), StepEnd::Unknown { why: "no answer in time".into() });
+    begin(&mut world, 50);
+    assert!(world.last("point db3") > world.position("verify_write db2"), "{:?}", world.trace);
+    world.ends.clear();
+    world.wait(100);
+    assert_eq!(promoted(&world), Some(id(2)));
+}

@@ -1,0 +1,82 @@
+//! Whom a change of the primary reads: its replicas, and theirs where they cannot take over themselves.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    core::{
+        agreement::DatedVerdict,
+        analysis::ReplicaSign,
+        replicated::recovery::Revoked,
+        structure::{Cluster, Member, MemberState},
+    },
+    model::server::ServerId,
+};
+
+/// Direct replicas in service, and the replicas of those that are binlog servers or `gone`. Each has one source only: what another
+/// holds of a second one is nothing that this cluster could lose; it is no candidate, and is pointed with the others once there is a
+/// new primary.
+pub fn of(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoked> {
+    let Some(primary) = &cluster.primary else { return Vec::new() };
+    let in_service = |m: &Member| !matches!(m.state, MemberState::Quarantined { .. } | MemberState::Replaced);
+    let stands_in = |member: &Member| {
+        let source = cluster.between(primary, member).filter(|source| source.state == MemberState::Normal);
+        member.state == MemberState::Normal
+            && source.is_some_and(|source| source.is_binlog_server() || gone(&source.server))
+    };
+    let is_read = |m: &&Member| {
+        m.channels <= 1 && in_service(m) && (m.source.as_ref() == Some(primary) || stands_in(m))
+    };
+    cluster
+        .members
+        .values()
+        .filter(is_read)
+        .map(|m| Revoked { target: m.target(), channel: m.channel.clone() })
+        .collect()
+}
+
+/// The same, where those count as gone whom no node reaches that sees the primary fail.
+pub fn by_verdicts(cluster: &Cluster, verdicts: &[DatedVerdict]) -> Vec<Revoked> {
+    let current =
+        verdicts.iter().map(|dated| &dated.verdict).filter(|verdict| verdict.epoch == cluster.epoch);
+    let unreached = current.filter_map(|verdict| verdict.failure()).map(|(_, _, evidence)| {
+        let away = evidence.replicas.iter().filter(|(_, sign)| *sign == ReplicaSign::Unreachable);
+        away.map(|(server, _)| server).collect::<BTreeSet<_>>()
+    });
+    let gone = unreached.reduce(|all, more| &all & &more).unwrap_or_default();
+    of(cluster, |server| gone.contains(server))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::{
+            analysis::Finding,
+            samples::{self, id},
+        },
+        model::server::Flavor,
+    };
+
+    #[test]
+    fn the_second_tier_is_read_behind_a_binlog_server_and_behind_whom_nobody_reaches() {
+        let mut cluster = samples::cluster(Flavor::MariaDb, 6);
+        for (n, source) in [(4, 2), (5, 3), (6, 4)] {
+            cluster.members.get_mut(&id(n)).unwrap().source = Some(id(source));
+        }
+        let read = |cluster: &Cluster, signs: [ReplicaSign; 2]| -> Vec<u32> {
+            let verdicts = [1, 2].map(|node| {
+                let mut dated = samples::dead(node);
+                let Finding::Failure { evidence, .. } = &mut dated.verdict.finding else {
+                    panic!("it is dead")
+                };
+                evidence.replicas = vec![(id(2), signs[node as usize - 1]), (id(3), ReplicaSign::Lost)];
+                dated
+            });
+            by_verdicts(cluster, &verdicts).iter().map(|read| read.target.identity.server_id).collect()
+        };
+        assert_eq!(read(&cluster, [ReplicaSign::Unreachable, ReplicaSign::Lost]), [2, 3]);
+        assert_eq!(read(&cluster, [ReplicaSign::Unreachable; 2]), [2, 3, 4]);
+        cluster.members.get_mut(&id(3)).unwrap().version += "-BinlogRouter";
+        assert_eq!(read(&cluster, [ReplicaSign::Lost; 2]), [2, 3, 5]);
+    }
+}

@@ -1,0 +1,89 @@
+//! Replicas that a binlog server feeds no more, though they are connected and hear its heartbeat.
+//!
+//! One whose source goes away in the middle of a transaction cuts that off its file. Whoever had been sent a part of it waits behind the
+//! end of that file for ever (MaxScale 21.06), until it connects anew.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    core::structure::Cluster,
+    model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
+};
+
+/// How long a replica gets nothing before it counts, milliseconds: longer than lies between two probes of it.
+const STARVED_MS: u64 = 2_500;
+
+/// Who lacks what its binlog server holds: what it had when that was first seen, and when that was.
+#[derive(Debug, Default)]
+pub struct Waiting(BTreeMap<ServerId, (GtidSet, u64)>);
+
+impl Waiting {
+    /// Those who have got nothing for too long, each with its source. Their time begins anew.
+    pub fn starved(
+        &mut self,
+        cluster: &Cluster,
+        facts: &BTreeMap<ServerId, ServerFacts>,
+        now_ms: u64,
+    ) -> Vec<(ServerId, ServerId)> {
+        let (before, mut starved) = (std::mem::take(&mut self.0), Vec::new());
+        for source in cluster.members.values().filter(|member| member.is_binlog_server()) {
+            let Some(kept) = facts.get(&source.server).map(|facts| &facts.executed) else { continue };
+            for member in cluster.replicas_of(&source.server) {
+                let Some(own) = facts.get(&member.server) else { continue };
+                let is_connected =
+                    matches!(&own.channels[..], [one] if one.replicates() && one.source == source.address);
+                let held = own.in_hand();
+                if !is_connected || held.contains(kept) {
+                    continue;
+                }
+                let unchanged = before.get(&member.server).filter(|(then, _)| *then == held);
+                match unchanged.map_or(now_ms, |(_, since_ms)| *since_ms) {
+                    since_ms if now_ms.saturating_sub(since_ms) >= STARVED_MS => {
+                        starved.push((member.server.clone(), source.server.clone()));
+                    }
+                    since_ms => drop(self.0.insert(member.server.clone(), (held, since_ms))),
+                }
+            }
+        }
+        starved
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::samples::{self, id},
+        model::{facts::Channel, server::Flavor},
+    };
+
+    /// Whether `db3` counts as starved after each look: when it was, how far `db2` was, and how far `db3`.
+    fn looks(is_binlog_server: bool, looks: &[(u64, u32, u32)]) -> Vec<bool> {
+        let mut cluster = samples::cluster(Flavor::MariaDb, 3);
+        cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
+        cluster.members.get_mut(&id(2)).unwrap().version +=
+            if is_binlog_server { "-BinlogRouter" } else { "" };
+        let at = |n: u32, to: u32| {
+            let executed = GtidSet::parse(Flavor::MariaDb, &format!("0-1-{to}")).unwrap();
+            let channel = Channel { received: executed.clone(), ..samples::channel(Flavor::MariaDb, n - 1) };
+            (id(n), ServerFacts { executed, channels: vec![channel], ..samples::facts(Flavor::MariaDb, n) })
+        };
+        let mut waiting = Waiting::default();
+        let look =
+            |&(ms, kept, held)| !waiting.starved(&cluster, &[at(2, kept), at(3, held)].into(), ms).is_empty();
+        looks.iter().map(look).collect()
+    }
+
+    #[test]
+    fn only_who_stands_still_behind_a_binlog_server_that_has_more_is_starved() {
+        let stands = [(0, 9, 5), (2_000, 12, 5), (3_000, 12, 5), (3_200, 12, 5)];
+        assert_eq!(looks(true, &stands), [false, false, true, false]);
+        assert_eq!(looks(false, &stands), [false; 4]);
+        assert_eq!(looks(true, &[(0, 9, 5), (2_000, 12, 6), (4_000, 15, 7)]), [false; 3], "it is slow");
+        assert_eq!(
+            looks(true, &[(0, 5, 5), (9_000, 5, 5), (9_200, 6, 5)]),
+            [false; 3],
+            "nothing was written"
+        );
+    }
+}
