@@ -86,6 +86,11 @@ impl Act {
         matches!(self, Act::Scenario(scenario) if scenario.needs.previous)
     }
 
+    /// Whether MaxScale takes part.
+    pub fn needs_maxscale(self) -> bool {
+        matches!(self, Act::Scenario(scenario) if scenario.needs.maxscale)
+    }
+
     /// Whether nodes have clocks and syncs of their own.
     pub fn needs_dials(self) -> bool {
         matches!(self, Act::Scenario(scenario) if scenario.needs.dials)

@@ -231,6 +231,9 @@ async fn play(
     let (ask, act) = (plan.ask, plan.act);
     let install = install::ensure(plan.flavor)?;
     let net = if reexec::is_inside() { Net::namespaces()? } else { Net::loopback() };
+    if act.needs_maxscale() && crate::scenario::maxscale().is_none() {
+        return Err(RigError::Skipped("QUORATE_MAXSCALE names no program".into()).into());
+    }
     let previous = match act.needs_previous() {
         true => Some(product::previous().ok_or_else(|| {
             RigError::Skipped("QUORATE_CHAOS_PREVIOUS names no binary of an earlier release".into())

@@ -6,6 +6,7 @@
 mod access;
 mod backups;
 mod beside_sql;
+mod binlog_server;
 mod chores;
 mod clocks;
 mod disks;
@@ -39,6 +40,7 @@ mod undisturbed;
 mod upgrade;
 mod without_gtid;
 
+pub use binlog_server::maxscale;
 pub use steps::{STEPS, needs_semi_sync};
 
 use crate::{
@@ -82,6 +84,7 @@ const FILES: &[&[Scenario]] = &[
     mending::ALL,
     without_gtid::ALL,
     chores::ALL,
+    binlog_server::ALL,
 ];
 
 /// A named story with a fault in it. Unless told otherwise it varies nothing, needs nothing but servers and nodes, plays
@@ -122,6 +125,8 @@ pub struct Needs {
     pub http: bool,
     /// Nodes run an earlier release first.
     pub previous: bool,
+    /// MaxScale takes part.
+    pub maxscale: bool,
 }
 
 impl Scenario {
@@ -137,6 +142,7 @@ impl Scenario {
                 dials: false,
                 http: false,
                 previous: false,
+                maxscale: false,
             },
             terms: Terms { lossless: false, may_overlap: false },
             flavor: None,
@@ -187,6 +193,12 @@ impl Scenario {
     /// Nodes run an earlier release first, which `QUORATE_CHAOS_PREVIOUS` names.
     pub const fn beginning_with_previous(mut self) -> Scenario {
         self.needs.previous = true;
+        self
+    }
+
+    /// MaxScale takes part, which `QUORATE_MAXSCALE` names.
+    pub const fn with_maxscale(mut self) -> Scenario {
+        self.needs.maxscale = true;
         self
     }
 

@@ -160,6 +160,11 @@ impl Server {
         if self.settings.tls == Tls::Used { db.over_tls() } else { db }
     }
 
+    /// The same for any account, in clear text.
+    pub fn plain_by_way_of(&self, port: u16, account: Account, deadline: Duration) -> Db {
+        Db::new(&Address::Tcp(Ipv4Addr::LOCALHOST.into(), port), account, deadline, self.install.release)
+    }
+
     /// The rig's own connection, through the file system: partitions do not touch it.
     pub fn root(&self, deadline: Duration) -> Db {
         Db::new(&Address::Socket(self.socket.clone()), ROOT, deadline, self.install.release)

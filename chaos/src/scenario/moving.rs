@@ -44,6 +44,12 @@ pub const ALL: &[Scenario] = &[
         |stage| Box::pin(without_both(stage)),
     )
     .on(|shape| (shape.replicas, shape.below_first) = (3, 3)),
+    Scenario::new(
+        "dead-first-tier",
+        "The primary dies together with its only replica: one of the three behind that is promoted, and the others follow",
+        |stage| Box::pin(without_first_tier(stage)),
+    )
+    .on(|shape| (shape.replicas, shape.below_first) = (1, 3)),
 ];
 
 /// Operations must be over within this; tests assert facts, not durations.
@@ -176,6 +182,15 @@ async fn without_both(stage: &mut Stage<'_>) -> Result<()> {
         behind.iter().all(is_placed).then_some(())
     })
     .await?;
+    nobody_is_errant(stage).await
+}
+
+async fn without_first_tier(stage: &mut Stage<'_>) -> Result<()> {
+    can_move(stage).await?;
+    let (since, primary, between) = (stage.mark_fault(), stage.primary(), stage.topology.server(2));
+    tokio::try_join!(primary.kill(), between.kill())?;
+    stage.fault_is_in_place();
+    stage.await_recovery(&[1, 2], since).await?;
     nobody_is_errant(stage).await
 }
 
