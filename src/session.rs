@@ -30,5 +30,6 @@ pub use self::{
 };
 pub(crate) use self::{
     dialect::{Profile, SemiSyncNames},
+    grants::lacks_privilege,
     rows::{identity_condition, literal},
 };

@@ -16,7 +16,7 @@ use crate::{
     },
     mistake::{Mistake, planted},
     model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
-    session::{Answer, Profile, ReadError, ResultSet, SessionError, identity_condition},
+    session::{Answer, Profile, ReadError, ResultSet, SessionError, identity_condition, lacks_privilege},
 };
 
 /// One step under way.
@@ -35,6 +35,8 @@ pub(super) struct Run<'a> {
     pub(super) notes: Vec<String>,
     /// Why writes would wait if the server were opened, by the last reading of a step that asks.
     held_off: Option<String>,
+    /// Whether a statement was refused for want of a privilege.
+    denied: bool,
 }
 
 /// Why a batch ended early.
@@ -69,7 +71,20 @@ impl<'a> Run<'a> {
     ) -> Self {
         let (target, action, brief) = (&step.target, &step.action, step.brief);
         let (changed, notes, held_off) = (false, Vec::new(), None);
-        Self { lent, options, permit, pulse, target, action, brief, until, changed, notes, held_off }
+        Self {
+            lent,
+            options,
+            permit,
+            pulse,
+            target,
+            action,
+            brief,
+            until,
+            changed,
+            notes,
+            held_off,
+            denied: false,
+        }
     }
 
     /// Whether this step prepares a choice that rests on the server's being writable once it is opened.
@@ -209,6 +224,7 @@ impl<'a> Run<'a> {
         statements: &[String],
     ) -> Result<(ServerFacts, Vec<ResultSet>), Stopped> {
         let result = self.guarded(statements).await;
+        self.denied |= matches!(&result, Err(Stopped::At(_, error)) if lacks_privilege(error));
         self.changed |= match &result {
             Ok(_) => statements.iter().any(|statement| is_change(statement)),
             Err(Stopped::At(done, _)) => statements[..*done].iter().any(|statement| is_change(statement)),
@@ -348,7 +364,12 @@ impl<'a> Run<'a> {
     }
 
     /// Gives the notes to a finished step.
-    pub(super) fn finish(self, end: StepEnd) -> StepEnd {
+    pub(super) fn finish(mut self, end: StepEnd) -> StepEnd {
+        // A server gives a session no more than it had at its login, and whoever is told of a missing grant gives it and asks again. A
+        // failover keeps its session: a login may hang then.
+        if self.denied && matches!(self.action, Action::Tend(_)) {
+            self.lent.inner.opened = None;
+        }
         // A lock may go; without a grant it cannot be opened either way.
         let asked = self.asks_for_opening().then(|| self.options.channels.hinders(&self.target.address));
         let held_off = self.held_off.or(asked.flatten());

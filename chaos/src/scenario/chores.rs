@@ -2,7 +2,7 @@
 
 use super::{Scenario, mending::OVER_WITHIN, moving::can_move, planned};
 use crate::{flavor::Flavor, record::Outcome, stage::Stage, wait};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 
 /// What is played here.
@@ -18,6 +18,13 @@ pub const ALL: &[Scenario] = &[
         "account-renewed",
         "The replication password is changed: a replica is given the new one, and never one that its source refuses",
         |stage| Box::pin(renewed(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .losing_nothing(),
+    Scenario::new(
+        "binlogs-purged",
+        "A replica's binlogs are purged as soon as the grant for it is given, and one that needs them is not moved there",
+        |stage| Box::pin(purged(stage)),
     )
     .ends(&[Outcome::Nothing])
     .losing_nothing(),
@@ -63,5 +70,42 @@ async fn renewed(stage: &mut Stage<'_>) -> Result<()> {
     })
     .await?;
     stage.group.change(&["replica", "restart", &address]).await?;
+    stage.await_nothing(Duration::from_secs(1)).await
+}
+
+async fn purged(stage: &mut Stage<'_>) -> Result<()> {
+    can_move(stage).await?;
+    let (primary, source) = (stage.primary(), stage.topology.server(2));
+    let (address, late) = (source.address(), stage.topology.server(3).address());
+    stage.group.change(&["replica", "stop", &late]).await?;
+    stage.mark_fault();
+    stage.fault_is_in_place();
+    let written = async |statement: &str, table: &str| {
+        primary.admin(&[statement, &format!("CREATE TABLE app.{table} (id INT PRIMARY KEY)")]).await?;
+        wait::every(AGAIN, "a new table to arrive", OVER_WITHIN, async || {
+            source.root(OVER_WITHIN).value(&format!("SELECT COUNT(*) FROM app.{table}")).await.ok()
+        })
+        .await
+    };
+    written("DO 0", "missed").await?;
+    stage.group.change(&["flush-logs", &address]).await?;
+    let newest = source.root(OVER_WITHIN).column("SHOW BINARY LOGS").await?.pop().context("no binlog")?;
+    let purge = ["purge-logs", &address, "--before", &newest];
+    let (code, said) = stage.group.verb(&purge).await?;
+    ensure!(code != 0 && said.contains("BINLOG"), "the missing grant is not named: {said}");
+    let grant = match stage.topology.flavor {
+        Flavor::Mysql => "GRANT BINLOG_ADMIN ON *.* TO 'quorate'@'%'",
+        Flavor::Mariadb => "GRANT BINLOG ADMIN ON *.* TO 'quorate'@'%'",
+    };
+    written(grant, "granted").await?;
+    stage.group.change(&purge).await?;
+    // MariaDB keeps a binlog until its transactions are flushed.
+    wait::every(AGAIN, "the move to be refused", OVER_WITHIN, async || {
+        stage.group.change(&purge).await.ok()?;
+        let (code, said) = stage.group.verb(&["move", &late, "--below", &address, "--dry-run"]).await.ok()?;
+        (code != 0 && said.contains("has purged")).then_some(())
+    })
+    .await?;
+    stage.group.change(&["replica", "start", &late]).await?;
     stage.await_nothing(Duration::from_secs(1)).await
 }
