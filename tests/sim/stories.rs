@@ -35,6 +35,7 @@ const WHOLE: &[(u64, &str)] = &[
 ];
 
 const RAFT: &[(u64, &str)] = &[
+    (22000667, "a store whose sync has failed takes no vote, though its disk is well again"),
     (
         51,
         "a node that was killed in a sync makes durable what it finds before it acknowledges it again, and loses none of it with the power",

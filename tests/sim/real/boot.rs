@@ -166,6 +166,8 @@ impl World {
             _ if why.contains("panicked") && alone::only_in_debug_builds() => {
                 self.tell_of("so do debug builds only")
             }
+            // A store whose sync has failed takes no more, and tells the next one who writes: the disk may be well again by then.
+            None if why.contains("the simulated disk") => self.counts.reach("node stopped by a failing disk"),
             None => self.broken("Raft stops for its disk only", format!("node {node}: {why}")),
             Some(super::platter::Trouble::Full) => self.counts.reach("node stopped by a full disk"),
             Some(_) => self.counts.reach("node stopped by a failing disk"),
