@@ -53,8 +53,9 @@ impl Fencer {
         if !writable && order.stage != OrderStage::Waiting || planted(Mistake::ReturnedPrimaryLeftWritable) {
             return;
         }
-        // A replica that takes no writes has readers, whom a fence would cut off.
-        let fence = writable || order.cause == Cause::Replaced;
+        // A replica that takes no writes has readers, whom a fence would cut off. One that is only offline has none: it is in the middle
+        // of a fence, which may have been given up.
+        let fence = !facts.read_only || order.cause == Cause::Replaced;
         self.once(server, move |this| async move {
             match fence {
                 true => this.fence(order).await,

@@ -29,6 +29,7 @@ const WHOLE: &[(u64, &str)] = &[
         "a move that is taken back behind a failover ends below the new primary, also where the old one is back",
     ),
     (21097226, "who was left behind, rejoined and then moved by a person stays there"),
+    (22027883, "a replica whose fence has come only as far as offline_mode is not called read-only"),
     (22037079, "a wish is not planned on what servers said before a failover"),
     (22031577, "an acker that a person stops behind the point of no return is pointed again"),
     (21094670, "a primary and its lost source are not probed in circles"),
