@@ -1,10 +1,7 @@
 //! Identities that change (P11): another server answers at an address, or two have exchanged theirs; for a while, and then
 //! each stands again where it did. Clients may not write to a stranger: it is read-only, and acknowledges nothing.
 
-use quorate::{
-    core::plan::rejoin::SOURCE_REFUSES,
-    model::server::{Flavor, Identity},
-};
+use quorate::model::server::{Flavor, Identity};
 
 use super::{
     fault::{Undo, Who},
@@ -107,10 +104,8 @@ impl World {
     /// A receiver that the stranger refused stands for good, and is shown as broken: whoever brings the right server back starts it.
     fn start_whom_it_refused(&mut self, source: ServerNo) {
         let address = self.fleet.server(source).spec.address.clone();
-        let was_refused = |channel: &Channel| {
-            let error = channel.receiver_error.as_ref();
-            channel.options.source == address && error.is_some_and(|(code, _)| SOURCE_REFUSES.contains(code))
-        };
+        let was_refused =
+            |channel: &Channel| channel.options.source == address && channel.receiver_error.is_some();
         for no in (0..self.fleet.servers().len()).map(ServerNo) {
             if self.fleet.server(no).channels.iter().any(was_refused) {
                 self.person_starts_receiver(no);
