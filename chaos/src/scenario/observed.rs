@@ -1,6 +1,6 @@
 //! Beside another tool: Quorate records what it would have done, and does nothing.
 
-use super::{Scenario, sent};
+use super::{Scenario, moving::can_move, sent};
 use crate::{record::Outcome, server::Server, stage::Stage, wait};
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -20,6 +20,7 @@ const WATCHED: Duration = Duration::from_secs(8);
 const SOON: Duration = Duration::from_secs(30);
 
 async fn only_observed(stage: &mut Stage<'_>) -> Result<()> {
+    can_move(stage).await?;
     stage.group.json(&["recoveries-enabled", "observe", "--why", "a month beside another tool"]).await?;
     // All replicas are equal then, and the other tool may take any.
     stage.client().rest(true);
