@@ -362,8 +362,8 @@ async fn table_locks(run: &mut Run<'_>) -> Result<Vec<Blocker>, StepEnd> {
 pub(super) async fn kill_predecessors(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
     let others = Others::of(run);
     let (facts, seen) = others.look(run).await?;
-    let (_, killed) = others.end(run, facts, seen).await?;
-    Ok(StepEnd::Done(StepReport { killed, ..StepReport::default() }))
+    let (facts, killed) = others.end(run, facts, seen).await?;
+    Ok(StepEnd::Done(StepReport { killed, facts: Some(Box::new(facts)), ..StepReport::default() }))
 }
 
 /// Ends the executor sessions of other nodes, where that was not done in this term: what they had sent would undo what is

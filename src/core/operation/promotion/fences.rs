@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use crate::{
     core::step::StepEnd,
     mistake::{Mistake, planted},
+    model::facts::is_same_start,
 };
 
 /// Pause between two attempts to open the old primary. Not shorter: a frozen host still accepts connections, and
@@ -32,6 +33,8 @@ pub(super) struct Fences {
     opening: Option<Opening>,
     /// The last one found it open.
     opened: bool,
+    /// When the process that was opened first had started, seconds.
+    opened_life: Option<u64>,
     /// When the next one may begin, after one that did not.
     next_ms: u64,
     /// How the last one ended, so that the same is recorded once.
@@ -108,12 +111,18 @@ impl Fences {
     pub(super) fn tried(&mut self, end: &StepEnd, now_ms: u64) -> bool {
         let last = self.opening.take().is_some_and(|opening| opening.last);
         self.opened = end.is_done();
+        self.opened_life = self.opened_life.or(started_at_s(end));
         if self.opened && last {
             self.doubt = false;
         }
         self.next_ms = now_ms.saturating_add(AGAIN_MS);
         let said = end.to_string();
         std::mem::replace(&mut self.said, said.clone()) != said
+    }
+
+    /// Whether it was opened, and is another process by the step that has just ended.
+    pub(super) fn was_started_anew(&self, end: &StepEnd) -> bool {
+        self.opened_life.zip(started_at_s(end)).is_some_and(|(then, now)| !is_same_start(then, now))
     }
 
     /// The attempt under way was given up before it changed anything.
@@ -125,6 +134,11 @@ impl Fences {
     pub(super) fn opened(&self) -> bool {
         self.opened
     }
+}
+
+fn started_at_s(end: &StepEnd) -> Option<u64> {
+    let StepEnd::Done(report) = end else { return None };
+    report.facts.as_ref()?.started_at_s
 }
 
 #[cfg(test)]

@@ -94,6 +94,15 @@ impl Machine {
                 self.fences.left_alone();
                 return self.maybe_finish_undo(context);
             }
+            if self.fences.was_started_anew(&end) {
+                // It has taken writes of which nothing is known here, and may have lost them. It is what any primary is after a start.
+                let left = format!("{} was started anew since, and is left as it is", step.target.address);
+                if !self.not_undone.contains(&left) {
+                    self.not_undone.push(left);
+                }
+                self.fences.tried(&end, context.now_ms);
+                return self.maybe_finish_undo(context);
+            }
             let semi_sync_acks = self.recovery.semi_sync.as_ref().map(|(acks, _)| *acks);
             let must_hold = self.written_by_old_primary(context);
             let action = Action::Unfence { semi_sync_acks, must_hold };
