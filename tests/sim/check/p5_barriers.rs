@@ -155,8 +155,14 @@ impl Barriers {
                 self.ackers_follow(recovery)
             }
             "point" if statements.iter().any(|s| matches!(s, Statement::ChangeSource(..))) => {
+                let cluster = world.group.state.clusters.get(&recovery.cluster);
+                let between =
+                    cluster.and_then(|c| c.between(&recovery.old_primary.server, c.members.get(target)?));
+                let home = between.map_or(&recovery.old_primary.address, |source| &source.address);
                 let back = |s: &Statement| match s {
-                    Statement::ChangeSource(_, change) => change.source == recovery.old_primary.address,
+                    Statement::ChangeSource(_, change) => {
+                        [home, &recovery.old_primary.address].contains(&&change.source)
+                    }
                     _ => false,
                 };
                 // An undo: whom it followed, it may follow again.

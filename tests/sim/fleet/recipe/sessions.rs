@@ -149,8 +149,12 @@ impl<W: Wire> Run<'_, W> {
 
     pub(super) async fn kill_predecessors(&mut self) -> Result<StepEnd, StepEnd> {
         let (facts, seen) = self.look_for_others().await?;
-        let (_, killed) = self.end_others(facts, seen).await?;
-        Ok(StepEnd::Done(StepReport { killed, ..StepReport::default() }))
+        let (facts, killed) = self.end_others(facts, seen).await?;
+        Ok(StepEnd::Done(StepReport {
+            killed,
+            facts: Some(Box::new((*facts).clone())),
+            ..StepReport::default()
+        }))
     }
 
     fn is_alone(&self) -> bool {
