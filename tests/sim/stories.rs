@@ -32,6 +32,7 @@ const WHOLE: &[(u64, &str)] = &[
     (22027883, "a replica whose fence has come only as far as offline_mode is not called read-only"),
     (22074190, "an old primary that was opened, wrote, and lost its power is not opened a second time"),
     (22059587, "one of the second tier is pointed back at its own source"),
+    (22078013, "a demoted primary that boots writable is closed, though a replica in doubt still follows it"),
     (22037079, "a wish is not planned on what servers said before a failover"),
     (22031577, "an acker that a person stops behind the point of no return is pointed again"),
     (21094670, "a primary and its lost source are not probed in circles"),

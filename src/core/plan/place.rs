@@ -4,7 +4,7 @@
 use crate::{
     core::{
         replicated::{Change, Course, Deed, State},
-        structure::{Cluster, MemberState, Target, orders::Cause},
+        structure::{Cluster, Member, MemberState, Target, orders::Cause},
     },
     model::{
         facts::{Receiver, ServerFacts},
@@ -40,12 +40,15 @@ pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<B
     let is_ours = |state: &MemberState| matches!(state, MemberState::Normal | MemberState::Changed { .. });
     let member = cluster.members.get(server).filter(|member| is_ours(&member.state))?;
     let detached = facts.channels.iter().all(|channel| channel.receiver == Receiver::Stopped);
+    // One that is out of service stays where it is in a change of the primary, and is not named as left behind.
+    let by_a_person =
+        |replica: &Member| replica.state == MemberState::Normal && !were_left(state, server, &replica.server);
     let left_to_people = state.policy.on_writable_replica == OnWritableReplica::Tell
         // A member of Group Replication or Galera takes writes beside others by its own rules.
         || facts.alliance.is_some()
         // Whom others follow and who follows nobody was made a primary by a person: two of them are told, and left. Nobody has
         // made one of a server whose identity is in doubt.
-        || detached && member.state == MemberState::Normal && cluster.replicas_of(server).any(|replica| !were_left(state, server, &replica.server));
+        || detached && member.state == MemberState::Normal && cluster.replicas_of(server).any(by_a_person);
     let ours = facts.writable() && member.identity.matches(&facts.identity) && !left_to_people;
     (ours && state.order_of(server).is_none()).then(|| Beside {
         cluster: cluster.id.clone(),
