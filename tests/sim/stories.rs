@@ -17,6 +17,8 @@ pub fn is_bare(seed: u64) -> bool {
 }
 
 const WHOLE: &[(u64, &str)] = &[
+    (22078930, "a server that is being shut down when all is healed starts again"),
+    (22085962, "a machine that went dark does not send again what a cut had held up"),
     (
         21076592,
         "an old primary that returns while the candidate's disk stalls is fenced before a restarted acker finds it",

@@ -81,9 +81,12 @@ impl Fleet {
         self.look_at_streams_of(no);
     }
 
-    /// Starts the process again (the machine too); it answers after its start-up time.
+    /// Starts the process again (the machine too); it answers after its start-up time. One that is being shut down ends first.
     pub fn restart(&mut self, no: ServerNo, now_ms: u64) {
         self.pass(now_ms);
+        if matches!(self.servers[no.0].process, Process::Leaving(_)) {
+            self.end_process(no);
+        }
         let server = &mut self.servers[no.0];
         server.dark = false;
         if server.process == Process::Down {

@@ -82,6 +82,11 @@ impl<M> Pipe<M> {
         self.blocked.clear();
     }
 
+    /// Its sender is gone: what a cut holds up is not sent again.
+    pub fn give_up(&mut self) {
+        self.blocked.clear();
+    }
+
     /// Whether one of these is on its way.
     pub fn holds(&self, which: impl Fn(&M) -> bool) -> bool {
         self.arriving.iter().map(|(_, message)| message).chain(&self.blocked).any(which)

@@ -537,7 +537,10 @@ impl Fleet {
         for (id, dump, receiver) in ends {
             match (dump, receiver, dark) {
                 (true, _, false) => self.close_dump(id, net),
-                (true, _, true) => self.end_dump(id),
+                (true, _, true) => {
+                    self.end_dump(id);
+                    self.stream_mut(id).into_iter().for_each(|stream| stream.down.give_up());
+                }
                 (_, true, false) => self.close_receiver(id, net),
                 (_, true, true) => {
                     if let Some(stream) = self.stream_mut(id) {
