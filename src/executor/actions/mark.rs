@@ -18,19 +18,44 @@ pub(super) async fn mark(
     if !facts.writable() || !facts.channels.is_empty() {
         return Err(run.refuse("marks are made on a primary that takes writes"));
     }
+    let statements = statements(&run.options.group, claim, instead_of).map_err(|why| run.refuse(why))?;
+    Ok(done(run.change_all(&statements).await?))
+}
+
+/// The new mark is made before others go: a group that finds none in between would make its own again, and both would keep the cluster.
+fn statements(group: &str, claim: Option<&Claim>, instead_of: &[Claim]) -> Result<Vec<String>, String> {
     // The table of the proof by a write comes with the schema: made in the midst of a failover it would wait for a backup's lock.
     let mut statements: Vec<String> = verify::CREATE.map(str::to_owned).into();
-    let gone = instead_of.iter().filter(|other| !claim.is_some_and(|claim| claim.is(other)));
-    let gone = gone.filter_map(Claim::table);
-    statements.extend(gone.map(|table| format!("DROP TABLE IF EXISTS quorate.`{table}`")));
     if let Some(claim) = claim {
-        let Some(table) = claim.table() else {
-            return Err(run.refuse(format!("no table can be called after cluster {}", claim.cluster)));
-        };
-        let says = literal(&format!("Quorate group {}, {}", run.options.group, claim.says));
+        let table =
+            claim.table().ok_or_else(|| format!("no table can be called after cluster {}", claim.cluster))?;
+        let says = literal(&format!("Quorate group {group}, {}", claim.says));
         statements.push(format!(
             "CREATE TABLE IF NOT EXISTS quorate.`{table}` (nothing TINYINT NOT NULL PRIMARY KEY) COMMENT={says}"
         ));
     }
-    Ok(done(run.change_all(&statements).await?))
+    let gone = instead_of.iter().filter(|other| !claim.is_some_and(|claim| claim.is(other)));
+    let gone = gone.filter_map(Claim::table);
+    statements.extend(gone.map(|table| format!("DROP TABLE IF EXISTS quorate.`{table}`")));
+    Ok(statements)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::server::ClusterId;
+
+    #[test]
+    fn a_cluster_that_changes_hands_bears_a_mark_at_every_moment() {
+        let mark = |group: &str| Claim {
+            group: group.into(),
+            cluster: ClusterId("c-1".into()),
+            says: String::new(),
+        };
+        let (ours, theirs) = (mark("aa"), [mark("bb"), mark("aa"), mark("cc")]);
+        let all = statements("second", Some(&ours), &theirs).unwrap();
+        let of_marks = all.iter().filter(|statement| statement.contains("in_care_of_"));
+        let verbs: Vec<&str> = of_marks.filter_map(|statement| statement.split(' ').next()).collect();
+        assert_eq!(verbs, ["CREATE", "DROP", "DROP"]);
+    }
 }

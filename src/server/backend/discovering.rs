@@ -22,6 +22,8 @@ use crate::{
 
 /// How long a take-over waits for the group's own id, milliseconds.
 const NAMED_MS: u64 = 5_000;
+/// How often it tries to change the marks: a pause of this node voids a permit.
+const MARK_TRIES: usize = 3;
 
 impl NodeBackend {
     /// Crawls and commits.
@@ -38,16 +40,32 @@ impl NodeBackend {
     async fn leave_to(&self, id: &ClusterId, alliance: Option<&Alliance>, by: &str) {
         let primary = self.tools.read(|state| state.clusters.get(id)?.primary_member().cloned());
         if let Some((alliance, primary)) = alliance.zip(primary) {
-            let why = left_to(alliance, &primary);
-            let change = Change::SetRecoveries { cluster: Some(id.clone()), enabled: false, why };
-            if let Err(error) = self.tools.group.submit(change, by, None).await {
-                tracing::info!(cluster = %id, %error, "its recoveries are not switched off yet");
-            }
+            self.switch_off(id, left_to(alliance, &primary), by).await;
         }
     }
 
-    /// Marks a cluster as this group's in place of others; or says what is left to do.
-    async fn take_over(&self, id: &ClusterId, others: Vec<Claim>) -> Result<(), String> {
+    async fn switch_off(&self, id: &ClusterId, why: String, by: &str) {
+        let change = Change::SetRecoveries { cluster: Some(id.clone()), enabled: false, why };
+        if let Err(error) = self.tools.group.submit(change, by, None).await {
+            tracing::info!(cluster = %id, %error, "its recoveries are not switched off yet");
+        }
+    }
+
+    /// Changes the marks. Where that fails both groups' may stand, and each would recover the cluster: this one holds back.
+    async fn take_over(&self, id: &ClusterId, others: Vec<Claim>, by: &str) -> Result<(), String> {
+        let Err(why) = self.change_marks(id, &others).await else { return Ok(()) };
+        let why = format!(
+            "its marks still name another group ({why}): until they are changed nothing is recovered here. Mend that, then take it \
+             over again"
+        );
+        if !others.is_empty() {
+            self.switch_off(id, why.clone(), by).await;
+        }
+        Err(why)
+    }
+
+    /// Puts this group's mark in the place of others'.
+    async fn change_marks(&self, id: &ClusterId, others: &[Claim]) -> Result<(), String> {
         // A group that was just made is given its id within seconds.
         let since_ms = self.tools.now_ms();
         while self.tools.read(|state| state.group_id.is_none()) && self.tools.now_ms() < since_ms + NAMED_MS {
@@ -57,15 +75,12 @@ impl NodeBackend {
             let primary = state.clusters.get(id).and_then(|cluster| cluster.primary_member().cloned());
             (primary, care::own_claim(state, id))
         });
-        let again = |why: &str| {
-            format!(
-                "its marks still name another group ({why}): until they are changed nothing is recovered here. Mend that, then \
-                 take it over again"
-            )
-        };
-        let primary = primary.ok_or_else(|| again("the cluster has no known primary"))?;
-        let own = own.ok_or_else(|| again("not every node of this group runs this version yet"))?;
-        care::mark(&self.tools, &primary, Some(own), others).await.map_err(|why| again(&why))?;
+        let primary = primary.ok_or("the cluster has no known primary")?;
+        let own = own.ok_or("not every node of this group runs this version yet")?;
+        let mut tries = 1..MARK_TRIES;
+        while let Err(why) = care::mark(&self.tools, &primary, Some(own.clone()), others.to_vec()).await {
+            tries.next().ok_or(why)?;
+        }
         self.observer.inventory(vec![primary.server]).await;
         Ok(())
     }
@@ -163,7 +178,7 @@ impl NodeBackend {
                  (`inventory_interval_ms`): until then two groups would recover this cluster, so stop its nodes if they run"
                     .to_owned()
             }));
-            warnings.extend(self.take_over(&cluster, found.claims).await.err());
+            warnings.extend(self.take_over(&cluster, found.claims, &wish.by).await.err());
             let off = |s: &State| {
                 s.clusters.get(&cluster).filter(|c| !c.recoveries.enabled).map(|c| c.name().to_owned())
             };
