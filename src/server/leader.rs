@@ -232,7 +232,7 @@ pub fn lead(tools: Tools, observer: ObserverHandle, discovery: Arc<Discovery>) -
         logged: BTreeMap::new(),
         remembered: Remembered::default(),
         upkeep: upkeep::Upkeep::default(),
-        level_asked_ms: None,
+        level_rounds: level::Rounds::default(),
         work: JoinSet::new(),
     };
     spawner.start(leader.run(messages));
@@ -267,8 +267,8 @@ struct Leader {
     logged: BTreeMap<(ClusterId, u64), (String, u64)>,
     remembered: Remembered,
     upkeep: upkeep::Upkeep,
-    /// When the voters were last asked what they understand.
-    level_asked_ms: Option<u64>,
+    /// When the voters are asked what they understand.
+    level_rounds: level::Rounds,
     work: JoinSet<()>,
 }
 
@@ -323,7 +323,7 @@ impl Leader {
         self.logged.clear();
         self.remembered = Remembered::default();
         self.upkeep = upkeep::Upkeep::default();
-        self.level_asked_ms = None;
+        self.level_rounds = level::Rounds::default();
         self.leadership = now;
         if now.is_leader {
             self.tools.ports.servers.drop_busy();

@@ -13,20 +13,38 @@ use crate::{
     server::{group::SELF, tools::Tools},
 };
 
-/// Pause between two rounds, milliseconds. A new group waits for this with its marks, and its nodes may not all answer at the
-/// first.
-const ASK_EVERY_MS: u64 = 2_000;
+/// First pause between two rounds, milliseconds: the nodes of a new group may not all answer at once, and its marks and moves wait for
+/// them. It doubles up to the second.
+const ASK_AFTER_MS: u64 = 100;
+const ASK_AFTER_MAX_MS: u64 = 2_000;
 /// Bound of one question.
 const ASK: Duration = Duration::from_secs(1);
+
+/// When the voters are asked next.
+#[derive(Default)]
+pub(super) struct Rounds {
+    due_ms: u64,
+    pause_ms: u64,
+}
+
+impl Rounds {
+    /// Whether one is due; it counts as begun then.
+    fn take(&mut self, now_ms: u64) -> bool {
+        if now_ms < self.due_ms {
+            return false;
+        }
+        self.pause_ms = (self.pause_ms * 2).clamp(ASK_AFTER_MS, ASK_AFTER_MAX_MS);
+        self.due_ms = now_ms + self.pause_ms;
+        true
+    }
+}
 
 impl Leader {
     /// Asks the voters now and then.
     pub(super) fn tend_level(&mut self) {
-        let now = self.tools.now_ms();
-        if self.level_asked_ms.is_some_and(|at| now.saturating_sub(at) < ASK_EVERY_MS) {
+        if !self.level_rounds.take(self.tools.now_ms()) {
             return;
         }
-        self.level_asked_ms = Some(now);
         let (tools, term) = (self.tools.clone(), self.leadership.term);
         if tools.read(|state| state.feature_level) >= FEATURE_LEVEL {
             return;
@@ -77,5 +95,12 @@ mod tests {
         assert_eq!(to_raise(1, &voters, &said(&[(1, 3), (2, 3)])), None, "one voter has not answered");
         assert_eq!(to_raise(1, &voters, &said(&[(1, 3), (2, 3), (3, 3), (9, 1)])), Some(3), "9 has no vote");
         assert_eq!(to_raise(1, &BTreeSet::new(), &said(&[])), None);
+    }
+
+    #[test]
+    fn a_new_leader_asks_again_soon_and_later_seldom() {
+        let mut rounds = Rounds::default();
+        let asked: Vec<u64> = (0..8_000).filter(|now_ms| rounds.take(*now_ms)).collect();
+        assert_eq!(asked, [0, 100, 300, 700, 1_500, 3_100, 5_100, 7_100]);
     }
 }
