@@ -4,7 +4,7 @@
 
 use super::{Scenario, undisturbed::write_on};
 use crate::{flavor::Flavor, record::Outcome, server::Server, sql::Db, stage::Stage, wait};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
 
 /// What is played here.
@@ -57,12 +57,11 @@ pub async fn on_candidate(stage: &mut Stage<'_>) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    if stage.record.first_write_ms.is_none_or(|ms| ms > SOON.as_secs_f64() * 1_000.0) {
-        stage.record.violations.push("the lock on one replica held the failover up".into());
-    }
     if stage.primary == 2 && holds_writes(stage) {
         stage.record.violations.push("the replica under the lock was promoted".into());
     }
+    let is_soon = stage.record.first_write_ms.is_some_and(|ms| ms <= SOON.as_secs_f64() * 1_000.0);
+    ensure!(is_soon, "the lock on one replica held the failover up");
     unlock(stage, &mut backup).await?;
     if stage.primary != 2 {
         return stage.topology.wait_follows(&locked, &stage.primary(), PATIENT).await;
@@ -88,9 +87,8 @@ pub async fn on_only_one(stage: &mut Stage<'_>) -> Result<()> {
     let free = Instant::now();
     stage.await_recovery(&[1], since).await?;
     let write = stage.client().first_elsewhere(1, since);
-    if write.is_none_or(|write| write.at.saturating_duration_since(free) > SOON) {
-        stage.record.violations.push("it was free, and not promoted at once".into());
-    }
+    let is_soon = write.is_some_and(|write| write.at.saturating_duration_since(free) <= SOON);
+    ensure!(is_soon, "it was free, and not promoted at once");
     Ok(())
 }
 

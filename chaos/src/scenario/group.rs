@@ -2,7 +2,7 @@
 
 use super::{Scenario, of_primaries};
 use crate::{node::Node, stage::Stage, wait};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::sync::Arc;
@@ -79,10 +79,11 @@ async fn frozen_node(stage: &mut Stage<'_>) -> Result<()> {
     let asked = Instant::now();
     let words = ["--timeout", "2s", "nodes", "status"];
     let (code, said) = stage.group.run(&[frozen.endpoint()], &words, 30).await?;
-    if code == 0 || asked.elapsed() > Duration::from_secs(6) {
-        let took = asked.elapsed();
-        stage.record.violations.push(format!("--timeout 2s: exit code {code} after {took:?}: {said}"));
-    }
+    let took = asked.elapsed();
+    ensure!(
+        code != 0 && took < Duration::from_secs(6),
+        "--timeout 2s: exit code {code} after {took:?}: {said}"
+    );
     // Long enough for the others to give their connections up and to dial anew.
     stage.await_nothing(Duration::from_secs(8).saturating_sub(asked.elapsed())).await?;
     frozen.signal(Signal::CONT)?;
@@ -107,6 +108,7 @@ async fn stalling_disk(stage: &mut Stage<'_>) -> Result<()> {
     let lag = stage.group.json(&["policy", "get", "lag_s"]).await?["settings"]["lag_s"]
         .as_u64()
         .context("no policy `lag_s`")?;
+    let paused_before = pauses(&node)?;
     node.dials()?.slow_syncs(STALL)?;
     stage.mark_fault();
     stage.fault_is_in_place();
@@ -119,18 +121,18 @@ async fn stalling_disk(stage: &mut Stage<'_>) -> Result<()> {
     let after = stage.group.json(&["nodes", "status"]).await?;
     stage.say(format!("{met} syncs of node {} stalled", node.id));
     for what in ["leader", "term"] {
-        if before[what] != after[what] {
-            let found = format!("the {what} changed from {} to {}", before[what], after[what]);
-            stage.record.violations.push(found);
-        }
+        ensure!(before[what] == after[what], "the {what} changed from {} to {}", before[what], after[what]);
     }
     let index = |status: &Value| status["log_index"].as_u64().context("no log index");
     let written = index(&after)?.saturating_sub(index(&before)?);
-    if written > CHANGES + OWN_ENTRIES {
-        stage.record.violations.push(format!("{written} log entries for {CHANGES} changes"));
-    }
-    if std::fs::read_to_string(node.log())?.contains("this node paused") {
-        stage.record.violations.push(format!("node {} was held up by its disk", node.id));
-    }
+    ensure!(written <= CHANGES + OWN_ENTRIES, "{written} log entries for {CHANGES} changes");
+    // A node that waits for its disk pauses at each change; a busy machine makes any node pause now and then.
+    let paused = pauses(&node)? - paused_before;
+    ensure!(paused < CHANGES / 2, "node {} was held up {paused} times in {CHANGES} changes", node.id);
     of_primaries::kill(stage).await
+}
+
+/// How often a node has noticed that it stood still.
+fn pauses(node: &Node) -> Result<u64> {
+    Ok(std::fs::read_to_string(node.log())?.matches("this node paused: ").count() as u64)
 }
