@@ -34,6 +34,7 @@ mod rest;
 mod roles;
 mod sent;
 mod shops;
+mod side_by_side;
 mod sinks;
 mod steps;
 mod undisturbed;
@@ -81,6 +82,7 @@ const FILES: &[&[Scenario]] = &[
     sinks::ALL,
     moving::ALL,
     beside_sql::ALL,
+    side_by_side::ALL,
     mending::ALL,
     without_gtid::ALL,
     chores::ALL,

@@ -281,7 +281,12 @@ impl<'a> Stage<'a> {
         for replica in
             self.topology.servers.iter().filter(|s| s.number != new.number && !gone.contains(&s.number))
         {
-            self.topology.wait_follows(replica, &new, left()).await?;
+            // Who stands below another replica stays there, unless that one is gone.
+            let own = self.topology.first_source(replica.number);
+            let stays = ![1, old].contains(&own.number) && !gone.contains(&own.number);
+            let sources: Vec<String> =
+                [new.address()].into_iter().chain(stays.then(|| own.address())).collect();
+            self.topology.wait_follows_one_of(replica, &sources, left()).await?;
         }
         if is_first {
             self.record.repointed_ms = self.since_fault(Instant::now());

@@ -149,12 +149,21 @@ impl Topology {
 
     /// Waits until a replica replicates from that source, both threads running.
     pub async fn wait_follows(&self, replica: &Server, source: &Server, within: Duration) -> Result<()> {
-        let wanted = source.address();
-        let what = format!("{replica} to replicate from {wanted}");
+        self.wait_follows_one_of(replica, &[source.address()], within).await
+    }
+
+    /// The same, of the sources at these addresses.
+    pub async fn wait_follows_one_of(
+        &self,
+        replica: &Server,
+        wanted: &[String],
+        within: Duration,
+    ) -> Result<()> {
+        let what = format!("{replica} to replicate from {}", wanted.join(" or "));
         let mut last = Vec::new();
         let outcome = wait::every(Duration::from_millis(20), &what, within, async || {
             last = replica.channels().await;
-            last.iter().any(|channel| channel.source == wanted && channel.is_running()).then_some(())
+            last.iter().any(|channel| wanted.contains(&channel.source) && channel.is_running()).then_some(())
         })
         .await;
         outcome.with_context(|| format!("its last report: {last:?}"))

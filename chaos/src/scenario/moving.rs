@@ -133,7 +133,7 @@ pub async fn can_move(stage: &Stage<'_>) -> Result<()> {
 }
 
 /// The record of an operation once it is over.
-async fn ended(stage: &Stage<'_>, id: u64) -> Result<Value> {
+pub async fn ended(stage: &Stage<'_>, id: u64) -> Result<Value> {
     wait::every(Duration::from_millis(50), &format!("operation {id} to end"), OVER_WITHIN, async || {
         let list = stage.group.json(&["operations"]).await.ok()?;
         let found = list.as_array()?.iter().find(|operation| operation["id"].as_u64() == Some(id))?.clone();
@@ -219,8 +219,7 @@ async fn drained(stage: &mut Stage<'_>) -> Result<()> {
     let (since, old) = (stage.mark_fault(), stage.primary);
     stage.fault_is_in_place();
     drain(stage, old).await?;
-    // Who stands below another replica stays there.
-    stage.await_recovery(&[5, 6], since).await?;
+    stage.await_recovery(&[], since).await?;
     work(stage, old).await?;
     let (old, new) = (stage.topology.server(old), stage.primary());
     stage.topology.wait_follows(&old, &new, OVER_WITHIN).await?;
