@@ -31,6 +31,7 @@ pub use self::node::{Committed, Identified, Leadership, Membership, PeerStatus, 
 pub use self::options::{NodeTls, Options, Profile};
 pub use self::peers::PeerChannel;
 pub use self::rescue::{Rebuilt, RescueError, rebuild_unsafe, restore_into};
+pub use self::runtime::within;
 pub use self::service::GrpcService;
 pub use self::store::sync::{DurableSync, SyncStats};
 pub use self::types::{COMMAND_BYTES_MAX, NodeInfo};

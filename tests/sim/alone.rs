@@ -4,10 +4,13 @@
 use std::{
     io::Write as _,
     process::{Command, ExitCode, Stdio},
-    sync::Mutex,
+    sync::{Mutex, atomic::Ordering::Relaxed},
 };
 
-use super::{args::TELL, batch, check::Violation, generate, run::Report, scenario::Sort, world::POISON};
+use super::{
+    args::TELL, batch, check::Violation, clock::LEFT_ITS_THREAD, generate, run::Report, scenario::Sort,
+    world::POISON,
+};
 
 /// Panics of tasks, which only end these.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -59,6 +62,10 @@ pub fn tell(sort: Sort, seed: u64, keep: bool) -> ExitCode {
         |what: &String| Violation { at: report.simulated_ms, check: batch::PANIC.into(), what: what.clone() };
     let more: Vec<Violation> = panics.iter().filter(|what| !is_of_debug_builds(what)).map(of_task).collect();
     report.violations.extend(more);
+    if LEFT_ITS_THREAD.load(Relaxed) {
+        let what = "a second thread was started: this history may not come out the same again".into();
+        report.violations.push(Violation { at: report.simulated_ms, check: "the rig works".into(), what });
+    }
     let bytes = rmp_serde::to_vec_named(&report).expect("a report can be written");
     match std::io::stdout().write_all(&bytes) {
         Ok(()) => ExitCode::SUCCESS,

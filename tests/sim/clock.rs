@@ -20,6 +20,9 @@ use tokio::time::Instant;
 
 use super::{real::Tier, world::POISON};
 
+/// Whether work of tier B went to a thread of its own. When that ends is not the seed's to say.
+pub static LEFT_ITS_THREAD: AtomicBool = AtomicBool::new(false);
+
 /// The clock of a run.
 #[derive(Clone)]
 pub struct Clock(Arc<Inner>);
@@ -54,7 +57,7 @@ impl Clock {
         match tier {
             // The world gets its turn when no task is left that can go on, and not before.
             Tier::A => runtime.event_interval(u32::MAX),
-            Tier::B => runtime.enable_time(),
+            Tier::B => runtime.enable_time().on_thread_start(|| LEFT_ITS_THREAD.store(true, Relaxed)),
         };
         runtime.start_paused(true).build().expect("a runtime with a clock only")
     }

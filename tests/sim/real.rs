@@ -78,6 +78,8 @@ pub struct Member {
     /// The product's handle.
     pub raft: Raft,
     service: GrpcService,
+    /// In which its service answers.
+    process: Option<Arc<dyn quorate::raft::ports::Process>>,
     /// Newest index that the onlooker has seen applied here.
     seen: Option<u64>,
     /// The newest term in which it was seen to lead.

@@ -41,6 +41,7 @@ const WHOLE: &[(u64, &str)] = &[
 ];
 
 const RAFT: &[(u64, &str)] = &[
+    (22000972, "a snapshot that arrives is read on the simulation's one thread"),
     (22000667, "a store whose sync has failed takes no vote, though its disk is well again"),
     (
         51,

@@ -51,12 +51,12 @@ impl ports::Process for SimProcess {
 /// The life of a daemon, until its process ends.
 pub async fn begin(sim: Sim, node: u64, boot: u64, host: Arc<dyn Host>) {
     let (options, ports) = sim.with(|world| world.raft_of(node, boot));
-    let answer_within = options.profile.answer_timeout();
+    let (answer_within, process) = (options.profile.answer_timeout(), ports.process.clone());
     let raft = match Raft::open_over(options, ports).await {
         Ok(raft) => raft,
         Err(error) => return sim.with(|world| world.not_opened(node, boot, &error)),
     };
-    sim.with(|world| world.opened(node, boot, raft.clone()));
+    sim.with(|world| world.opened(node, boot, raft.clone(), process));
     for watch in
         [watch_applied(sim.clone(), node, boot, raft.clone()), watch_leader(sim.clone(), node, raft.clone())]
     {
@@ -128,12 +128,13 @@ impl World {
         (options, ports)
     }
 
-    fn opened(&mut self, node: u64, boot: u64, raft: Raft) {
+    fn opened(&mut self, node: u64, boot: u64, raft: Raft, process: Option<Arc<dyn ports::Process>>) {
         if !self.lives(node, boot) {
             return;
         }
         let service = raft.grpc_service();
-        self.process(node).expect("it lives").member = Some(Member { raft, service, seen: None, led: 0 });
+        self.process(node).expect("it lives").member =
+            Some(Member { raft, service, process, seen: None, led: 0 });
         self.note(Event::NodeOpened(node));
         self.compare_disk(node);
     }

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use quorate::raft::ports::{Carried, Carrier, Line, Net};
+use quorate::raft::{
+    ports::{Carried, Carrier, Line, Net},
+    within,
+};
 use tokio::{
     sync::{Mutex, mpsc, oneshot},
     time::timeout,
@@ -169,11 +172,11 @@ impl World {
         let Some((node, _)) = self.receiver(conn, Way::There) else { return };
         let Some(process) = self.process(node) else { return };
         let Some(member) = &process.member else { return };
-        let (mut service, sim) = (member.service.clone(), self.handle.clone());
-        let path = head.uri.path().to_owned();
+        let (mut service, its_process) = (member.service.clone(), member.process.clone());
+        let (path, sim) = (head.uri.path().to_owned(), self.handle.clone());
         let asked = pieces.first().cloned();
         let work = async move {
-            let answered = service.call(http::Request::from_parts(head, body)).await;
+            let answered = within(its_process, service.call(http::Request::from_parts(head, body))).await;
             let (head, body) = match answered {
                 Ok(answer) => answer.into_parts(),
                 Err(never) => match never {},
