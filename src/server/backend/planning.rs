@@ -28,6 +28,10 @@ use crate::{
 const BLOCKERS: Duration = Duration::from_millis(1_100);
 /// Bound of reading a member for a plan: twice this stays below the two seconds of P7.
 const READ_NOW: Duration = Duration::from_millis(700);
+/// How long a switchover lets a lock on a replica pass before it counts, and how often it looks. Most are held for a moment: a
+/// dump begins, or the replica applies a change of the table that proves writes, as it does just after a cluster is adopted.
+const LOCK_PASSES: Duration = Duration::from_millis(500);
+const LOCK_AGAIN: Duration = Duration::from_millis(25);
 
 impl NodeBackend {
     /// The plan.
@@ -38,7 +42,7 @@ impl NodeBackend {
         // Beside each other: a switchover waits for both.
         let (mut sets, openings, found) = tokio::join!(
             self.sets(&cluster, &shown.seen),
-            self.openings(&cluster),
+            self.openings(&cluster, wish.kind),
             self.blockers(&cluster, wish)
         );
         openings.iter().for_each(|(server, end)| sets.hear_of_opening(server, end));
@@ -107,11 +111,11 @@ impl NodeBackend {
     }
 
     /// Whether each replica could be opened to writes now. Who does not say so in time is taken for one that could.
-    async fn openings(&self, cluster: &Cluster) -> Vec<(ServerId, StepEnd)> {
+    async fn openings(&self, cluster: &Cluster, kind: Kind) -> Vec<(ServerId, StepEnd)> {
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         let asked = replicas.map(async |member| {
-            let step = Step::new(member.target(), Action::ReadFacts);
-            (member.server.clone(), self.read_only_step(step, READ_NOW).await)
+            let ask = || self.read_only_step(Step::new(member.target(), Action::ReadFacts), READ_NOW);
+            (member.server.clone(), opening(kind, ask).await)
         });
         futures::future::join_all(asked).await
     }
@@ -192,6 +196,19 @@ impl NodeBackend {
     }
 }
 
+/// Asks until no lock is in the way, or one has lasted. A failover has no time for that, and waits for its candidate anyway.
+async fn opening<F: Future<Output = StepEnd>>(kind: Kind, ask: impl Fn() -> F) -> StepEnd {
+    let until = Instant::now() + LOCK_PASSES;
+    loop {
+        let end = ask().await;
+        let held_off = matches!(&end, StepEnd::Done(report) if report.held_off.is_some());
+        if !held_off || kind != Kind::Switchover || Instant::now() >= until {
+            return end;
+        }
+        tokio::time::sleep(LOCK_AGAIN).await;
+    }
+}
+
 fn sessions(blockers: &[Blocker]) -> String {
     let each: Vec<String> = blockers
         .iter()
@@ -237,7 +254,10 @@ fn as_of(primary: &ServerFacts, facts: &mut ServerFacts) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
+    use crate::{
+        core::{samples, step::StepReport},
+        model::server::Flavor,
+    };
 
     #[test]
     fn what_the_primary_wrote_after_it_was_read_is_left_out_and_nothing_else() {
@@ -251,5 +271,25 @@ mod tests {
         as_of(&primary, &mut facts);
         assert_eq!(facts.executed, held(&format!("{one}:1-9,{two}:1-3")));
         assert_eq!(facts.channels[0].received, held(&format!("{one}:1-10")));
+    }
+
+    /// How a server on which a lock is held for so long is judged, and when.
+    async fn judged(kind: Kind, held_for: Duration) -> (bool, Duration) {
+        let began = Instant::now();
+        let ask = || async move {
+            let held_off = (began.elapsed() < held_for).then(|| "a lock".to_owned());
+            StepEnd::Done(StepReport { held_off, ..StepReport::default() })
+        };
+        let StepEnd::Done(report) = opening(kind, ask).await else { panic!("it answers") };
+        (report.held_off.is_some(), began.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_lock_that_lasts_stands_in_the_way_of_a_switchover() {
+        let (never, moment, hour) = (Duration::ZERO, 4 * LOCK_AGAIN, Duration::from_secs(3_600));
+        assert_eq!(judged(Kind::Switchover, never).await, (false, never));
+        assert_eq!(judged(Kind::Switchover, moment).await, (false, moment));
+        assert_eq!(judged(Kind::Switchover, hour).await, (true, LOCK_PASSES));
+        assert_eq!(judged(Kind::Failover, hour).await, (true, never), "a failover waits for nothing");
     }
 }
