@@ -1,8 +1,10 @@
 //! Who is told of a new primary, as the real programs take it: etcd, Consul, and whoever is POSTed to.
 #![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
 
+#[path = "live/ports.rs"]
+mod ports;
+
 use std::{
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
@@ -40,8 +42,7 @@ impl Drop for Running {
 }
 
 fn free() -> String {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    format!("http://127.0.0.1:{port}")
+    format!("http://127.0.0.1:{}", ports::free_port())
 }
 
 fn port(url: &str) -> &str {

@@ -1,8 +1,8 @@
 //! `quorate proxy` beside an application, and that application: it knows one address and nothing of who is behind it.
 
 use crate::{
+    net::Net,
     process::{Proc, Start},
-    rig_error::rig_failure,
     sql::Db,
     stage::{Stage, millis},
     wait,
@@ -32,7 +32,8 @@ pub struct Proxy {
 impl Proxy {
     /// Started as an operator would; it may not listen yet.
     pub fn start(stage: &Stage<'_>) -> Result<Proxy> {
-        let port = loopback_port()?;
+        // In this process's own network, whatever the servers live in.
+        let port = Net::loopback().port(0)?;
         let (program, mut args) = stage.group.client();
         let listen = format!("127.0.0.1:{port}={}", stage.topology.server(1).address());
         args.extend(["proxy", "--listen", &listen].map(Into::into));
@@ -50,13 +51,6 @@ impl Proxy {
     pub fn app(&self, stage: &Stage<'_>) -> Db {
         stage.topology.server(1).app_by_way_of(self.port, PATIENCE)
     }
-}
-
-/// In this process's own network, whatever the servers live in.
-fn loopback_port() -> Result<u16> {
-    let socket =
-        std::net::TcpListener::bind(("127.0.0.1", 0)).map_err(|e| rig_failure(format!("no port: {e}")))?;
-    Ok(socket.local_addr()?.port())
 }
 
 /// One write that was acknowledged.

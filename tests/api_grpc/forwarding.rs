@@ -1,6 +1,12 @@
 //! Any node answers: it passes the call on to the leader, once.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use quorate::{
     api::backend::Failure,
@@ -147,25 +153,26 @@ async fn a_leader_that_fell_silent_is_left_for_the_next() {
 /// What is not deduplicated is not repeated over a broken connection.
 #[tokio::test]
 async fn a_change_of_the_group_is_not_delivered_twice() {
+    // It keeps its port to the end: one that is given back may be handed to any server of these tests.
     let dead = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let nowhere = dead.local_addr().unwrap();
-    let accepts = tokio::spawn(async move {
-        let mut count = 0u32;
-        while let Ok(Ok((socket, _))) =
-            tokio::time::timeout(Duration::from_millis(1_500), dead.accept()).await
-        {
-            drop(socket);
-            count += 1;
+    let accepts = Arc::new(AtomicU32::new(0));
+    let counted = accepts.clone();
+    tokio::spawn(async move {
+        while let Ok((_socket, _)) = dead.accept().await {
+            counted.fetch_add(1, Ordering::SeqCst);
         }
-        count
     });
     let follower = Fake::new(2, None, Fake::leading(Log::with_orders()).log.clone());
     follower.leads_via(1, nowhere);
     let mut nodes = NodesClient::new(connect(follower.serve().await).await);
     let error = nodes.remove(pb::RemoveNodeRequest { id: 3, by: String::new() }).await.unwrap_err();
     assert_eq!(reason(&error), "FATE_UNKNOWN", "{error}");
-    let change = accepts.await.unwrap();
-    let mut operations = OperationsClient::new(connect(follower.serve().await).await);
-    assert_eq!(reason(&operations.set_recoveries(enable()).await.unwrap_err()), "NO_LEADER");
+    let change = accepts.swap(0, Ordering::SeqCst);
     assert!(change <= 2, "one try, {change} connections");
+    // What carries an id is tried until its time is over.
+    let mut operations = OperationsClient::new(connect(follower.serve().await).await);
+    let error = operations.set_recoveries(enable()).await.unwrap_err();
+    assert_eq!(reason(&error), "NO_LEADER", "{error}");
+    assert!(accepts.load(Ordering::SeqCst) > 1);
 }

@@ -119,9 +119,9 @@ async fn the_end_of_an_idle_connection_is_told_at_once(install: Install) {
     server.kill();
     let end = watch.next().await;
     assert!(matches!(end.outcome, Outcome::Closed(_)), "{end:?}");
-    // A dying process may still accept and reset.
-    let refused = watch.until("a refusal", |event| !matches!(event.outcome, Outcome::Closed(_))).await;
-    assert!(matches!(refused.outcome, Outcome::Refused) && refused.fresh, "{refused:?}");
+    // A dying process may still accept and reset, and the kernel may lose a connection that it took as the port closed.
+    let dialled = watch.until("a new dial", |event| !matches!(event.outcome, Outcome::Closed(_))).await;
+    assert!(matches!(dialled.outcome, Outcome::Refused | Outcome::Silent(_)) && dialled.fresh, "{dialled:?}");
 
     let urgent = watch.handle.urgent(PATIENCE).await.expect("an urgent answer");
     assert_eq!(urgent.outcome, Outcome::Refused);

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
 
 mod node;
+#[path = "../live/ports.rs"]
+mod ports;
 mod servers;
 
 use std::{
@@ -47,7 +49,7 @@ fn command(nodes: &[&Node], words: &[&str]) -> Command {
 }
 
 fn free() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    SocketAddr::from(([127, 0, 0, 1], ports::free_port()))
 }
 
 /// Until somebody listens there and leads to such a server.

@@ -2,7 +2,7 @@
 
 use super::{Scenario, of_operators, of_primaries, planned};
 use crate::{flavor::Flavor, record::Outcome, server::Server, stage::Stage, wait};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
 
 /// For how long a rebooted server may take clients' writes, milliseconds: a probe each second, a look at the primary, a log entry.
@@ -53,9 +53,7 @@ async fn reboots(stage: &mut Stage<'_>) -> Result<()> {
         })
         .await?;
     let took_ms = stage.record.returned_acks_ms.unwrap_or(0.0);
-    if took_ms > CLOSED_WITHIN_MS {
-        stage.record.violations.push(format!("the rebooted server {old} took writes for {took_ms} ms"));
-    }
+    ensure!(took_ms <= CLOSED_WITHIN_MS, "the rebooted server {old} took writes for {took_ms} ms");
     let told = wait::until("the record of its standing order", Duration::from_secs(10), async || {
         (ordered(stage).await > orders).then_some(())
     });
