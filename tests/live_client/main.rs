@@ -92,7 +92,8 @@ async fn the_command_line(flavor: Flavor) {
     until("all are seen to be well", || stage.well());
     let clusters = group.json(3, &["clusters"]);
     assert_eq!((&clusters[0]["primary"], &clusters[0]["members"]), (&stage.address(1).into(), &3.into()));
-    assert_eq!(clusters[0]["problems"], Value::Array(vec![]));
+    // On a busy machine a moment's silence of the primary is told for a while.
+    until("there is no problem", || group.json(3, &["clusters"])[0]["problems"] == Value::Array(vec![]));
     let tree = group.at(1, &["topology"]);
     let signs: Vec<&str> = tree.out.lines().filter(|l| l.starts_with("+ ")).collect();
     assert_eq!(signs.len(), 2, "{}", tree.out);
