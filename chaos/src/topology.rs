@@ -68,10 +68,10 @@ pub struct Topology {
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 impl Topology {
-    /// A pause that is made for four servers, for these: each write is applied by all, on the same cores. At one pace for any number,
-    /// twenty fall behind without end on a slow machine.
+    /// A pause that is made for four servers, for these: each write is applied by all, on the same cores, and each server costs
+    /// something when it is idle. Twenty that have only four's load to share still leave the nodes of a slow machine no time to lead.
     pub fn paced(&self, pause: Duration) -> Duration {
-        pause * self.servers.len().div_ceil(4) as u32
+        pause * (self.servers.len().saturating_sub(1) / 2).max(1) as u32
     }
 
     /// Starts servers and replication; returns when every replica's threads run and the roles are set.
