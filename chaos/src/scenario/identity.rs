@@ -2,7 +2,7 @@
 
 use super::Scenario;
 use crate::{record::Outcome, stage::Stage, wait};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use std::time::Duration;
 
 /// What is played here.
@@ -120,9 +120,12 @@ async fn another_groups_servers(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(Duration::from_secs(3)).await?;
     // By a command of its own it may; the first group then keeps its hands off, as soon as it reads the mark.
     stage.group.json(&["policy", "set", "inventory_interval_ms=1000"]).await?;
-    let taken =
-        second.json(&["take-over", &replica.address()]).await.context("the second group takes it over")?;
-    ensure!(!taken.to_string().contains("still name another group"), "the marks were not changed: {taken}");
+    // Where its leader changes meanwhile it says that the marks were not changed, and a person asks again.
+    wait::every(Duration::from_millis(500), "the second group to take it over", PATIENT, async || {
+        let taken = second.json(&["take-over", &replica.address()]).await.ok()?;
+        (!taken.to_string().contains("still name another group")).then_some(())
+    })
+    .await?;
     wait::every(Duration::from_millis(200), "the first group says whose it is now", PATIENT, async || {
         let problems = stage.group.json(&["problems"]).await.ok()?;
         problems.to_string().contains("AnotherGroupsCluster").then_some(())

@@ -40,8 +40,12 @@ async fn side_by_side(stage: &mut Stage<'_>) -> Result<()> {
     );
     stage.say(said.trim());
 
+    // Had the locked one received a transaction more than the others, the failover would rightly wait for it.
+    stage.client().rest(true);
+    stage.topology.wait_equal(&stage.primary(), std::slice::from_ref(&its_source), PATIENT).await?;
     let since = stage.mark_fault();
     stage.primary().kill().await?;
+    stage.client().rest(false);
     stage.fault_is_in_place();
     stage.await_recovery(&[1, 2, 3, 4], since).await?;
     if stage.record.outcome != Outcome::Recovered {
