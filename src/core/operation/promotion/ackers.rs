@@ -3,11 +3,16 @@
 
 use crate::{
     core::{
+        agreement::majority,
+        analysis::Finding,
         operation::promotion::{
             Context, Effect, Machine, Purpose, Stage,
             stages::{POINT_MS, QUICK_MS},
         },
-        replicated::recovery::{Decision, Waiver},
+        replicated::{
+            State,
+            recovery::{Decision, Waiver},
+        },
         step::{Action, StepEnd},
         structure::{MemberState, Target},
     },
@@ -118,15 +123,31 @@ impl Machine {
     }
 
     /// Enough of them follow. Where the drain took long, the others are heard, too: one of them may have been started anew since.
+    /// While the old primary is back they are waited for to their end: such a one would be acknowledging its writes now.
     pub(super) fn ackers_settled(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let needed = self.decided().semi_sync_acks.unwrap_or(0);
         let enough = self.semi_sync_source_on && self.ackers_done >= needed;
         let drained_long = self.since_ms.saturating_sub(self.decided_ms) >= LONG_DRAIN_MS;
         let in_time = context.now_ms.saturating_sub(self.since_ms) < ACKERS_APART_MS;
-        match enough && !(drained_long && in_time && self.waiting_for(Purpose::Acker)) {
+        let hears_all = drained_long && in_time || self.old_primary_is_back(context);
+        match enough && !(hears_all && self.waiting_for(Purpose::Acker)) {
             true => self.start_commit(context),
             false => Vec::new(),
         }
+    }
+
+    /// By the last words of a majority it is well, and no fence has closed it. If that lasts, the failover is given up.
+    fn old_primary_is_back(&self, context: &Context<'_>) -> bool {
+        let State { voters, verdicts, .. } = context.state;
+        let said = verdicts.get(&self.recovery.cluster).into_iter().flat_map(|of| of.values());
+        let healthy = said.filter(|verdict| {
+            verdict.finding == Finding::Healthy
+                && verdict.epoch == self.recovery.epoch
+                && voters.contains_key(&verdict.node)
+        });
+        !self.is_switchover()
+            && !self.fence_ends.values().any(StepEnd::is_done)
+            && healthy.count() >= majority(voters.len())
     }
 
     /// What an acker holds that is not the candidate's and that it did not hold when the decision was taken. A server that is

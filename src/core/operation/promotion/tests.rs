@@ -484,6 +484,43 @@ fn behind_a_long_drain_all_ackers_are_heard() {
     }
 }
 
+/// Found by the simulation (seed 23030847): the acker that was not heard had been started anew, and acknowledged what the old primary
+/// wrote, which the nodes saw answer again.
+#[test]
+fn while_the_old_primary_is_back_no_acker_goes_unheard() {
+    use crate::core::{
+        analysis::{Finding, Verdict},
+        samples,
+    };
+    let say = |world: &mut World, healthy: u64| {
+        let said = (1..=3).map(|node| match samples::dead(node).verdict {
+            dead if node <= healthy => (node, Verdict { finding: Finding::Healthy, ..dead }),
+            dead => (node, dead),
+        });
+        world.state.verdicts.insert(ClusterId("c".into()), said.collect());
+    };
+    let hangs = |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.action.name() == "point" && step.target.server == id(4));
+    let is_past_return = |world: &World| world.trace.contains(&"record_intent".to_owned());
+    for healthy in 0..=3 {
+        let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+        say(&mut world, healthy);
+        let mut queue = VecDeque::from(world.feed(Event::Begin { resumed: false }));
+        for _ in 0..100 {
+            while let Some(effect) = queue.pop_front() {
+                if !hangs(&effect) {
+                    queue.extend(world.answer(effect));
+                }
+            }
+            world.now_ms += 50;
+            queue.extend(world.feed(Event::Tick));
+        }
+        assert_eq!(is_past_return(&world), healthy < 2, "{healthy}: {:?}", world.trace);
+        say(&mut world, 0);
+        world.wait(100);
+        assert!(is_past_return(&world), "it is gone again: {:?}", world.trace);
+    }
+}
+
 #[test]
 fn a_successor_promotes_whom_its_predecessor_had_decided_on() {
     let mut world = World::new(Kind::Failover, None);
