@@ -17,6 +17,8 @@ pub fn is_bare(seed: u64) -> bool {
 }
 
 const WHOLE: &[(u64, &str)] = &[
+    (23030847, "an acker that does not answer is waited for while the old primary is seen to be back"),
+    (23063093, "a primary that is cut off and then dies has failed once, and one refusal is enough"),
     (22078930, "a server that is being shut down when all is healed starts again"),
     (22085962, "a machine that went dark does not send again what a cut had held up"),
     (
