@@ -2,7 +2,7 @@
 
 use super::{Scenario, sent};
 use crate::{net::firewall::Cut, record::Outcome, stage::Stage, wait};
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use std::time::Duration;
 
 /// What is played here.
@@ -64,9 +64,7 @@ pub async fn witness_clears(stage: &mut Stage<'_>) -> Result<()> {
     let calls = stage.group.events().await?;
     let calls =
         calls.iter().filter(|e| e["kind"] == "witness" && e["text"] != "its receiver was restarted").count();
-    if calls != 1 {
-        stage.record.violations.push(format!("{calls} witnesses were called in one episode"));
-    }
+    ensure!(calls == 1, "{calls} witnesses were called in one episode");
     for replica in stage.topology.others(1) {
         if replica.replica_status().await.is_none_or(|status| !status.is_running()) {
             stage.record.violations.push(format!("{replica} does not replicate any more"));

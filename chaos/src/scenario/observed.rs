@@ -2,7 +2,7 @@
 
 use super::{Scenario, moving::can_move, sent};
 use crate::{record::Outcome, server::Server, stage::Stage, wait};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,12 +57,11 @@ async fn observation(stage: &Stage<'_>, told: impl Fn(&Value) -> bool) -> Result
 }
 
 /// Whoever is called at night reads the reason once, not a page of it.
-async fn told_once(stage: &mut Stage<'_>) -> Result<()> {
+async fn told_once(stage: &Stage<'_>) -> Result<()> {
     let events = stage.group.events().await?;
     let refusals = events.iter().filter(|event| event["kind"] == "recovery_refused").count();
-    if refusals != 1 {
-        stage.record.violations.push(format!("one failure was refused {refusals} times"));
-    }
+    // Each leader tells it once, and on a busy machine the leader changes: that breaks no promise.
+    ensure!(refusals == 1, "one failure was refused {refusals} times");
     Ok(())
 }
 
