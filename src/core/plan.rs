@@ -17,3 +17,4 @@ pub mod revoked;
 pub mod second_step;
 pub mod starved;
 pub mod witness;
+pub mod write_probe;

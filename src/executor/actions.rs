@@ -1,11 +1,14 @@
 //! What each action is in SQL. One function an action; the order of its statements is the recipe.
 
+mod acknowledge;
 mod apply;
 mod binlog_server;
+mod channel;
 mod coordinates;
 mod events;
 mod fence;
 mod mark;
+mod persist;
 mod place;
 mod point;
 mod rebuild;
@@ -15,6 +18,7 @@ mod sessions;
 mod skip;
 mod tend;
 mod verify;
+mod write_probe;
 
 pub(super) use self::sessions::{LOOK_AFTER, NO_SUCH_THREAD, kill_connection};
 use super::batch::{Run, done};

@@ -1,10 +1,13 @@
 //! Policy: replicated settings, the same on all nodes. Defaults are safe and stand here only.
 
+mod overrides;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+pub use self::overrides::{ClusterPolicy, GROUP_WIDE_KEYS, Overrides};
 use super::{
     lag::LagSource,
     replication_tls::ReplicationTls,
@@ -160,6 +163,13 @@ fn is_usual_moves(moves: &u32) -> bool {
 /// Default of `moves_at_once`.
 const MOVES_AT_ONCE: u32 = 32;
 
+fn is_default_write_probe_interval(interval_ms: &u64) -> bool {
+    *interval_ms == WRITE_PROBE_INTERVAL_MS
+}
+
+/// Default of `write_probe_interval_ms`.
+const WRITE_PROBE_INTERVAL_MS: u64 = 1_000;
+
 /// Keys that came after the first feature level, with their defaults in JSON. Nodes that do not know them refuse a policy that
 /// names them: so each is written only where it differs from its default, and setting it needs the level that brought it.
 const ADDED: &[(&str, &str, u32)] = &[
@@ -180,6 +190,8 @@ const ADDED: &[(&str, &str, u32)] = &[
     ("scheduled_events", r#""follow""#, 2),
     ("sinks", "{}", 3),
     ("ask_first", "null", 3),
+    ("write_probe_interval_ms", "1000", 8),
+    ("failover_stalled_commits_ms", "0", 8),
 ];
 
 /// All times in milliseconds; log time where the replicated state measures them. The comments are the reference of the keys:
@@ -315,6 +327,13 @@ pub struct Policy {
     /// No failover to a server that lags more by `lag_by`, unless `loss` is waived; 0: any lag. Default 0.
     #[serde(skip_serializing_if = "is_default")]
     pub failover_lag_max_s: u64,
+    /// Interval of the probe write on an idle primary, which shows whether it can commit; 0: no probe writes. Default 1000.
+    #[serde(skip_serializing_if = "is_default_write_probe_interval")]
+    pub write_probe_interval_ms: u64,
+    /// Fail over when the primary's commits have been stalled for this long; 0: only raise the problem. A newly created group
+    /// sets it to 15000. Default 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failover_stalled_commits_ms: u64,
 }
 
 /// Longest time that a policy may name: 366 days.
@@ -383,6 +402,8 @@ impl Default for Policy {
             lag_by: None,
             datacenter_query: None,
             failover_lag_max_s: 0,
+            write_probe_interval_ms: WRITE_PROBE_INTERVAL_MS,
+            failover_stalled_commits_ms: 0,
         }
     }
 }
@@ -497,7 +518,7 @@ impl Policy {
         Ok(())
     }
 
-    fn times_ms(&self) -> [(&'static str, u64); 24] {
+    fn times_ms(&self) -> [(&'static str, u64); 26] {
         [
             ("primary_probe_interval_ms", self.primary_probe_interval_ms),
             ("replica_probe_interval_ms", self.replica_probe_interval_ms),
@@ -523,6 +544,8 @@ impl Policy {
             ("witness_pause_ms", self.witness_pause_ms),
             ("demote_isolated_ms", self.demote_isolated_ms),
             ("binlog_marks_ms", self.binlog_marks_ms),
+            ("write_probe_interval_ms", self.write_probe_interval_ms),
+            ("failover_stalled_commits_ms", self.failover_stalled_commits_ms),
         ]
     }
 }

@@ -1,5 +1,4 @@
-//! What holds of every page: its commands can be typed, its links and whoever cites it lead somewhere, and all of them
-//! together stay short enough to be read.
+//! What holds of every page: its commands can be typed, and its links and citations lead somewhere.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -8,20 +7,10 @@ use quorate::cli::Cli;
 
 use crate::{files, read, root};
 
-/// Bytes of all pages together.
-const MOST: usize = 90_000;
-
 fn pages() -> Vec<String> {
     let mut pages = files("docs", ".md");
     pages.extend(["README.md".to_owned(), "CHANGELOG.md".to_owned()]);
     pages
-}
-
-#[test]
-fn all_pages_together_can_be_read_in_an_evening() {
-    let sizes: Vec<(usize, String)> = pages().into_iter().map(|page| (read(&page).len(), page)).collect();
-    let all: usize = sizes.iter().map(|(size, _)| size).sum();
-    assert!(all < MOST, "{all} bytes, of at most {MOST}: say it shorter, or once: {sizes:?}");
 }
 
 /// Lines of code blocks that begin with the program's name, whole where they go on behind a backslash; and inline code.

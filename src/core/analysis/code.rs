@@ -52,6 +52,8 @@ codes! {
     PrimaryIdentityChanged,
     /// A replica that runs lacks transactions that it wrote itself.
     ReplicaLostItsOwn,
+    /// The primary answers queries, but its commits do not complete.
+    PrimaryCannotCommit,
 
     // ---- Whether a server answers: `members::presence`.
     /// This node has no result of a server yet.
@@ -98,6 +100,8 @@ codes! {
     StoppedReplica,
     /// A replica is too far behind.
     LaggingReplica,
+    /// A replica reports that replication runs, but it receives or applies nothing.
+    StalledReplica,
 
     // ---- Whether the cluster could lose its primary: `members::promotion`.
     /// No single primary is on record.
@@ -144,6 +148,10 @@ codes! {
     // ---- Who is told: `members::told`.
     /// A sink does not take what happened.
     FailingSink,
+
+    // ---- Scheduled events: `members::events`.
+    /// It is not known whether some scheduled events were enabled on the previous primary.
+    ScheduledEventsUnknown,
 }
 
 impl Code {

@@ -16,13 +16,18 @@ use crate::{
     model::{
         address::Address,
         near::near,
-        policy::PromotionRule,
+        policy::{Policy, PromotionRule},
         server::{ClusterId, ServerId},
         words::is_like,
     },
 };
 
 impl State {
+    /// Returns the policy in force for a cluster: the group's, with the cluster's overrides applied.
+    pub fn policy_of(&self, cluster: &ClusterId) -> &Policy {
+        self.cluster_policies.get(cluster).map_or(&self.policy, |own| &own.effective)
+    }
+
     /// The cluster a server belongs to.
     pub fn cluster_of(&self, server: &ServerId) -> Option<&Cluster> {
         self.clusters.values().find(|c| c.members.contains_key(server))

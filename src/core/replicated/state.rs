@@ -14,7 +14,7 @@ use crate::{
         structure::{Cluster, Pause, Switch, orders::StandingOrder},
     },
     model::{
-        policy::{Policy, PromotionRule},
+        policy::{ClusterPolicy, Policy, PromotionRule},
         server::{ClusterId, ServerId},
         sinks::EventId,
         site::Site,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Commands this build understands.
-pub const FEATURE_LEVEL: u32 = 7;
+pub const FEATURE_LEVEL: u32 = 8;
 
 /// Where every group begins, whatever build its nodes run: the same log must make the same state on all of them.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
@@ -41,6 +41,9 @@ pub const OBSERVE_LEVEL: u32 = 5;
 
 /// From this level on servers can be asked where they stand.
 pub const SITES_LEVEL: u32 = 6;
+
+/// From this level on clusters have a desired state and policy overrides, and stalled commits can start a failover.
+pub const DESIRED_STATE_LEVEL: u32 = 8;
 
 /// Names with their values; many have none.
 pub type Tags = BTreeMap<String, String>;
@@ -134,6 +137,9 @@ pub struct State {
     /// Where servers said that they stand, by `HOST:PORT`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sites: BTreeMap<String, Site>,
+    /// The policy of each cluster that overrides keys of the group's. Read it through [`State::policy_of`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_policies: BTreeMap<ClusterId, ClusterPolicy>,
 }
 
 impl Default for State {
@@ -164,6 +170,7 @@ impl Default for State {
             cluster_tags: BTreeMap::new(),
             observations: BTreeMap::new(),
             sites: BTreeMap::new(),
+            cluster_policies: BTreeMap::new(),
         }
     }
 }

@@ -1,0 +1,52 @@
+//! Semi-sync on the replica's side.
+
+use std::time::Duration;
+
+use super::{
+    receiver::{self, channel},
+    sessions,
+};
+use crate::{
+    core::step::StepEnd,
+    executor::batch::{Run, done},
+    model::facts::Receiver,
+};
+
+/// Interval between two reads of a receiver that is connecting.
+const LOOK_AFTER: Duration = Duration::from_millis(20);
+
+/// Takes effect when the receiver connects anew.
+pub(super) async fn set(run: &mut Run<'_>, name: &str, on: bool) -> Result<StepEnd, StepEnd> {
+    let mut profile = run.profile()?;
+    if profile.semi_replica.is_none() {
+        profile = run.renewed_profile().await?;
+    }
+    let Some(names) = profile.semi_replica else {
+        if !on {
+            run.note("no semi-sync replica plug-in is loaded");
+            return Ok(done(run.facts().await?));
+        }
+        return Err(run.refuse(
+            "the semi-sync replica plug-in is not loaded: INSTALL PLUGIN rpl_semi_sync_replica SONAME 'semisync_replica.so'; where the server \
+             answers 1290 it is a replica: set its super_read_only off for that moment",
+        ));
+    };
+    let facts = sessions::alone(run).await?;
+    let received = channel(&facts, name).is_some_and(|found| found.receiver != Receiver::Stopped);
+    let switch = format!("SET GLOBAL {}_enabled={}", names.replica(), if on { "ON" } else { "OFF" });
+    if !received {
+        return Ok(done(run.change_all(&[switch]).await?));
+    }
+    receiver::stop(run, name).await?;
+    run.change_all(&[switch]).await?;
+    receiver::start(run, name).await?;
+    let mut facts = run.facts().await?;
+    while channel(&facts, name).is_none_or(|found| found.receiver != Receiver::Running) {
+        if run.left() <= LOOK_AFTER * 2 {
+            return Err(run.unknown("switched, but its receiver is not connected yet".to_owned()));
+        }
+        tokio::time::sleep(LOOK_AFTER).await;
+        facts = run.facts().await?;
+    }
+    Ok(done(facts))
+}

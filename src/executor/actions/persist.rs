@@ -1,0 +1,1 @@
+//! Persists the settings that a MySQL server must start with.
