@@ -7,8 +7,10 @@ mod access;
 mod backups;
 mod beside_sql;
 mod binlog_server;
+mod catch_up;
 mod chores;
 mod clocks;
+mod desired_state;
 mod disks;
 mod frozen;
 mod group;
@@ -30,12 +32,14 @@ mod planned;
 mod proxies;
 mod published;
 mod races;
+mod real_servers;
 mod rest;
 mod roles;
 mod sent;
 mod shops;
 mod side_by_side;
 mod sinks;
+mod stalls;
 mod steps;
 mod undisturbed;
 mod upgrade;
@@ -87,6 +91,10 @@ const FILES: &[&[Scenario]] = &[
     without_gtid::ALL,
     chores::ALL,
     binlog_server::ALL,
+    stalls::ALL,
+    catch_up::ALL,
+    real_servers::ALL,
+    desired_state::ALL,
 ];
 
 /// A named story with a fault in it. Unless told otherwise it varies nothing, needs nothing but servers and nodes, plays

@@ -1,0 +1,5 @@
+//! Failovers in which a replica must catch up first.
+
+use super::Scenario;
+
+pub const ALL: &[Scenario] = &[];

@@ -1,0 +1,5 @@
+//! Commits and replicas that stall while the servers still answer.
+
+use super::Scenario;
+
+pub const ALL: &[Scenario] = &[];
