@@ -3,6 +3,7 @@
 
 pub mod access;
 pub mod address;
+pub mod boot;
 pub mod civil;
 pub mod claim;
 pub mod facts;

@@ -141,6 +141,9 @@ pub struct SemiSync {
     /// Commits that wait for an acknowledgement now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_waiting: Option<u32>,
+    /// Whether the source waits for the acknowledgement before it commits in the storage engine (`AFTER_SYNC`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_after_sync: Option<bool>,
     /// Replica side switched on.
     pub replica_enabled: Option<bool>,
     /// Replica side in effect.

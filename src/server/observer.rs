@@ -29,7 +29,6 @@ use crate::{
     mistake::{Mistake, planted},
     model::{
         facts::ServerFacts,
-        policy::Policy,
         server::{ClusterId, ServerId},
     },
     probe::{Outcome, ProbeEvent},
@@ -65,7 +64,6 @@ struct Observer {
     /// The cluster of each watched server.
     homes: BTreeMap<ServerId, ClusterId>,
     sequence: u64,
-    policy: Policy,
     views: Views,
     ticked_ms: u64,
     /// As of the last thing that it dealt with.
@@ -93,7 +91,6 @@ pub fn observe(tools: Tools, out: mpsc::Sender<Sighting>) -> ObserverHandle {
         scenes: BTreeMap::new(),
         homes: BTreeMap::new(),
         sequence: 0,
-        policy: Policy::default(),
         views: views.clone(),
         ticked_ms: 0,
         suspended_ms: 0,
@@ -218,7 +215,7 @@ impl Observer {
         }
         let facts = facts.map(|facts| {
             let mut facts = watch::complete(seen, *facts);
-            if self.policy.lag_by.is_some() {
+            if scene.policy.lag_by.is_some() {
                 let channel = self.tools.read(|state| channel_at(state.clusters.get(id)?, server, &facts));
                 let channel = channel.and_then(|at| facts.channels.get_mut(at));
                 channel.into_iter().for_each(|channel| {
@@ -456,7 +453,7 @@ impl Observer {
         let primary = scene.of_primary()?;
         match scene.round.hasty_since_ms.is_some() {
             true => Some(self.ticked_ms + TICK_MS),
-            false => problem::suspected_from_ms(primary, &self.policy),
+            false => problem::suspected_from_ms(primary, &scene.policy),
         }
     }
 

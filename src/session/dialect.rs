@@ -227,6 +227,7 @@ impl Profile {
             columns.push(format!("@@{}_enabled AS semi_source_enabled", names.source()));
             columns.push(format!("@@{}_timeout AS semi_source_timeout", names.source()));
             columns.push(format!("@@{} AS semi_source_wait_no_replica", names.wait_no_replica()));
+            columns.push(format!("@@{}_wait_point AS semi_source_wait_point", names.source()));
             if self.flavor == Flavor::MySql {
                 columns.push(format!("@@{} AS semi_source_wait_for", names.wait_for()));
             }

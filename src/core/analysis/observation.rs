@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{access::Access, facts::ServerFacts};
+use crate::model::{access::Access, boot::BootObservation, facts::ServerFacts};
 
 /// How an attempt to probe a server ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,4 +68,6 @@ pub struct Observation {
     pub recent_pause_ms: Option<u64>,
     /// What was found out beforehand of what a failover will use there.
     pub access: Option<Arc<Access>>,
+    /// The first reading of the server's current run.
+    pub boot: Option<BootObservation>,
 }

@@ -17,7 +17,8 @@ use crate::{
 /// How the state differs from what this node does.
 #[derive(Default)]
 struct News {
-    policy: Option<Policy>,
+    /// Clusters whose policy changed, with the new policy.
+    policies: Vec<(ClusterId, Policy)>,
     /// Members to be watched, or watched otherwise.
     wishes: Vec<Assignment>,
     /// Clusters that are new, have another primary, or began or ended a recovery or an operation.
@@ -31,12 +32,8 @@ struct News {
 impl Observer {
     pub(super) fn follow_state(&mut self) {
         let news = self.tools.read(|state| self.news(state));
-        if let Some(policy) = news.policy {
-            let measured_anew = policy.lag_by != self.policy.lag_by;
-            self.policy = policy;
-            if measured_anew {
-                self.scenes.values_mut().for_each(|scene| scene.measure(self.policy.lag_by.as_ref()));
-            }
+        for (cluster, policy) in news.policies {
+            self.scenes.entry(cluster).or_default().set_policy(policy);
         }
         news.wishes.into_iter().for_each(|wish| self.watch(wish));
         news.shapes.into_iter().for_each(|(cluster, shape)| self.reshape(cluster, shape));
@@ -53,14 +50,15 @@ impl Observer {
 
     fn news(&self, state: &State) -> News {
         let mut news = News::default();
-        if state.policy != self.policy {
-            news.policy = Some(state.policy.clone());
-        }
         let open: Vec<&Operation> = state.operations.values().filter(|o| !o.course.ended()).collect();
         let rebuilds: Vec<&Operation> =
             state.operations.values().filter(|o| o.course.ended() && o.rebuilds().is_some()).collect();
         for (id, cluster) in &state.clusters {
             let scene = self.scenes.get(id);
+            let policy = state.policy_of(id);
+            if scene.is_none_or(|scene| scene.policy != *policy) {
+                news.policies.push((id.clone(), policy.clone()));
+            }
             let suits = |member| scene.is_some_and(|scene| scene.suits(cluster, member, state));
             let unlike = cluster.members.values().filter(|member| !suits(member));
             news.wishes.extend(unlike.map(|member| Assignment::of(cluster, member, state)));
@@ -89,7 +87,7 @@ impl Observer {
         let (server, address) = (wish.target.server.clone(), wish.target.address.clone());
         let probed = ProbeTarget { server: Some(server.clone()), address };
         let mut probe = self.tools.ports.servers.watch(probed, wish.settings, self.probes.clone());
-        probe.measure(self.policy.lag_by.as_ref());
+        probe.measure(scene.policy.lag_by.as_ref());
         self.tools.ports.servers.prepare(&wish.target);
         self.homes.insert(server, wish.cluster.clone());
         scene.begin(wish, probe, now_ms);
@@ -101,8 +99,10 @@ impl Observer {
         let Some(home) = self.homes.get_mut(server).filter(|home| **home != wish.cluster) else { return };
         let moved = self.scenes.get_mut(home).and_then(|scene| scene.take(server));
         *home = wish.cluster.clone();
-        if let Some(moved) = moved {
-            self.scenes.entry(wish.cluster.clone()).or_default().put(server.clone(), moved);
+        if let Some(mut moved) = moved {
+            let scene = self.scenes.entry(wish.cluster.clone()).or_default();
+            moved.0.probe.measure(scene.policy.lag_by.as_ref());
+            scene.put(server.clone(), moved);
         }
     }
 

@@ -30,7 +30,7 @@ use crate::{
     },
     model::{
         facts::{Receiver, ServerFacts},
-        lag::{LagBy, LagSource},
+        lag::LagBy,
         policy::Policy,
         server::{ClusterId, ServerId},
     },
@@ -64,7 +64,7 @@ impl Assignment {
             target: member.target(),
             is_primary,
             standing: Standing::of(member, state),
-            settings: settings(member, is_primary, &state.policy),
+            settings: settings(member, is_primary, state.policy_of(&cluster.id)),
         }
     }
 }
@@ -154,13 +154,18 @@ pub(super) struct Scene {
     pub published_ms: Option<u64>,
     /// Lag by the heartbeat that policy names.
     pub lags: Lags,
+    /// The cluster's policy as of the last applied entry.
+    pub policy: Policy,
 }
 
 impl Scene {
-    /// Measures lag by this from now on.
-    pub fn measure(&mut self, by: Option<&LagSource>) {
-        self.lags = Lags::default();
-        self.servers.values_mut().for_each(|watched| watched.probe.measure(by));
+    /// Stores the cluster's policy, and restarts the measurement of lag if `lag_by` changed.
+    pub fn set_policy(&mut self, policy: Policy) {
+        if policy.lag_by != self.policy.lag_by {
+            self.lags = Lags::default();
+            self.servers.values_mut().for_each(|watched| watched.probe.measure(policy.lag_by.as_ref()));
+        }
+        self.policy = policy;
     }
 
     /// Whether a member is watched just as the state asks.
@@ -172,7 +177,7 @@ impl Scene {
                 && w.target.address == member.address
                 && w.target.identity == member.identity
                 && w.standing == Standing::of(member, state)
-                && w.settings == settings(member, is_primary, &state.policy)
+                && w.settings == settings(member, is_primary, state.policy_of(&cluster.id))
         })
     }
 
@@ -310,7 +315,7 @@ impl Scene {
         View {
             cluster,
             observations: &self.observations,
-            policy: &state.policy,
+            policy: state.policy_of(&cluster.id),
             downtimes: &state.downtimes,
             orders: &state.orders,
             now_ms,

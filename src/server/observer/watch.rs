@@ -14,6 +14,7 @@ use crate::{
     },
     model::{
         address::Address,
+        boot::BootObservation,
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
         server::Identity,
@@ -142,6 +143,7 @@ impl Watch {
         }
         self.hear_source(seen, at_ms, channel);
         self.raise_high_water(&facts);
+        seen.boot = BootObservation::update(seen.boot, seen.facts.as_deref(), &facts);
         seen.answered_ms = Some(at_ms);
         seen.facts = Some(facts);
     }
@@ -234,8 +236,8 @@ impl Watch {
 
     /// Forgets what was open across this node's own pause, which ended at `now_ms`.
     pub fn discard(&mut self, seen: &mut Observation, now_ms: u64) {
-        let (facts, access) = (seen.facts.take(), seen.access.take());
-        *seen = Observation { facts, access, watched_since_ms: Some(now_ms), ..Observation::default() };
+        let (facts, access, boot) = (seen.facts.take(), seen.access.take(), seen.boot);
+        *seen = Observation { facts, access, boot, watched_since_ms: Some(now_ms), ..Observation::default() };
         self.last_heard = None;
     }
 }
@@ -290,6 +292,26 @@ mod tests {
         // More than there was is not taken out: nothing was seen in the future.
         watch.postpone(&mut seen, 900, 2_100);
         assert_eq!(seen.answered_ms, Some(2_100));
+    }
+
+    #[test]
+    fn the_first_reading_of_a_run_is_kept_until_the_server_restarts() {
+        let (mut watch, mut seen) = Watch::begun(0);
+        let mut reads = |started_at_s, uptime_s, read_only| {
+            let facts = ServerFacts {
+                started_at_s: Some(started_at_s),
+                uptime_s: Some(uptime_s),
+                read_only,
+                ..samples::facts(Flavor::MySql, 1)
+            };
+            watch.discard(&mut seen, 0);
+            watch.attempt(&mut seen, 100, AttemptEnd::Answered, Some(Arc::new(facts)), None, None);
+            seen.boot.map(|boot| (boot.uptime_s, boot.read_only))
+        };
+        assert_eq!(reads(1_000, 1, true), Some((1, true)));
+        assert_eq!(reads(1_001, 2, false), Some((1, true)));
+        assert_eq!(reads(1_002, 0, false), Some((0, false)), "the uptime fell");
+        assert_eq!(reads(1_050, 3, true), Some((3, true)), "another start time");
     }
 
     /// A MariaDB replica stands behind a switchover that it has not applied up to, and loses its relay log: what it had received

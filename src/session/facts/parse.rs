@@ -194,6 +194,9 @@ fn semi_sync(flavor: Flavor, variables: &Row<'_>, status: &Status<'_>) -> SemiSy
         source_waiting: status
             .semi(["source", "master"], "wait_sessions")
             .and_then(|text| text.trim().parse().ok()),
+        source_after_sync: variables
+            .filled("semi_source_wait_point")
+            .map(|point| point.eq_ignore_ascii_case("AFTER_SYNC")),
         replica_enabled: variables.switch("semi_replica_enabled"),
         replica_status: status.semi(["replica", "slave"], "status").and_then(switch),
     }
