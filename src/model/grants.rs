@@ -43,6 +43,12 @@ impl Grants {
         };
         of(&self.schemas) || holds(&self.global, &privilege) && !of(&self.revoked)
     }
+
+    /// Returns whether the account may run `SET PERSIST_ONLY` on MySQL. `SUPER` replaces neither of the two privileges. A failover
+    /// does not need this.
+    pub fn may_persist(&self) -> bool {
+        self.has("SYSTEM_VARIABLES_ADMIN") && self.has("PERSIST_RO_VARIABLES_ADMIN")
+    }
 }
 
 fn holds(held: &BTreeSet<String>, privilege: &str) -> bool {
@@ -214,6 +220,19 @@ mod tests {
         }
         assert!(!mariadb.has("REPLICATION SLAVE ADMIN") && mariadb.has_on("quorate", "INSERT"));
         assert!(!format!("{mariadb:?}").contains("2D8EF61A"), "a hash is kept");
+    }
+
+    #[test]
+    fn persisting_needs_both_dynamic_privileges() {
+        for (privileges, expected) in [
+            ("PERSIST_RO_VARIABLES_ADMIN,SYSTEM_VARIABLES_ADMIN", true),
+            ("ALL PRIVILEGES", true),
+            ("SYSTEM_VARIABLES_ADMIN", false),
+            ("SUPER,PERSIST_RO_VARIABLES_ADMIN", false),
+        ] {
+            let line = format!("GRANT {privileges} ON *.* TO `t`@`%`");
+            assert_eq!(Grants::parse([line.as_str()]).may_persist(), expected, "{privileges}");
+        }
     }
 
     #[test]
