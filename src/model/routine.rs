@@ -11,6 +11,13 @@ pub struct Routine {
     pub events: Vec<ScheduledEvent>,
 }
 
+impl Routine {
+    /// Returns what is known after a probe: its own result if it was an inventory, otherwise the previous one.
+    pub fn latest(probed: Option<Self>, previous: Option<&Self>) -> Option<Self> {
+        probed.or_else(|| previous.cloned())
+    }
+}
+
 /// A scheduled event.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ScheduledEvent {
