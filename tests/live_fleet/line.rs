@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use quorate::model::{facts::Receiver, server::Flavor};
+use quorate::{
+    core::step::Chore,
+    model::{facts::Receiver, server::Flavor},
+};
 
 use crate::fleet::{Account, Statement, Thread};
 
@@ -133,6 +136,7 @@ pub enum Deed {
     ListBlockers(u64),
     KillWriters,
     KillPredecessors,
+    Tend(Chore),
     /// `ReadFacts` for a server that this one is not.
     ReadFactsOf(usize),
 }

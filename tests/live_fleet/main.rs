@@ -82,6 +82,7 @@ fn action(
         Deed::ListBlockers(older_than_ms) => Action::ListBlockers { older_than_ms: *older_than_ms },
         Deed::KillWriters => Action::KillWriters,
         Deed::KillPredecessors => Action::KillPredecessors,
+        Deed::Tend(chore) => Action::Tend(chore.clone()),
     }
 }
 

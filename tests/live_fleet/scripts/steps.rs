@@ -5,7 +5,10 @@ use crate::{
     fleet::{Account, Statement, Thread},
     line::{Deed, Fact, Fault, Line, Script, insert, stop},
 };
-use quorate::model::{facts::Receiver, server::Flavor};
+use quorate::{
+    core::step::Chore,
+    model::{facts::Receiver, server::Flavor},
+};
 
 /// Long enough for every step that can end.
 const LONG_MS: u64 = 30_000;
@@ -338,6 +341,36 @@ pub fn scripts() -> Vec<Script> {
             },
         },
     ];
+    all.push(Script {
+        name: "the reconciler's commands restore semi-sync, read_only and replication",
+        flavors: BOTH,
+        servers: 2,
+        lines: |_| {
+            let tend = |server, chore| Line::StepEnds(server, Deed::Tend(chore), LONG_MS);
+            let acknowledge = |on| Chore::Acknowledge { channel: String::new(), on };
+            let replicate = |on| Chore::Replicate { channel: String::new(), on };
+            let lines = vec![
+                tend(2, acknowledge(true)),
+                tend(1, Chore::WaitForAcks { acks: 1 }),
+                Line::Until(1, Fact::Ackers(1)),
+                Line::Does(1, insert(2)),
+                Line::Until(2, Fact::HasApplied(1)),
+                Line::See(1),
+                Line::See(2),
+                tend(1, Chore::WaitForAcks { acks: 0 }),
+                tend(2, replicate(false)),
+                tend(2, acknowledge(false)),
+                tend(2, replicate(true)),
+                Line::Until(1, Fact::Ackers(0)),
+                tend(1, Chore::ReadOnly { on: true }),
+                Line::See(1),
+                tend(1, Chore::ReadOnly { on: false }),
+                tend(2, Chore::Unpair { channel: String::new() }),
+                Line::See(2),
+            ];
+            after(pair(), lines)
+        },
+    });
     all.push(Script {
         name: "MariaDB cannot wait for two",
         flavors: &[Flavor::MariaDb],

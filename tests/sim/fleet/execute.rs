@@ -388,6 +388,7 @@ impl SimServer {
             Statement::WriteProof(..) if !self.log.has_proof_schema() => {
                 fail(code::NO_SUCH_TABLE, "Table 'quorate.verified_write' doesn't exist")
             }
+            Statement::WriteProbe if self.switches.read_only => ok(),
             Statement::CreateProof(_) if self.log.has_proof_schema() => ok(),
             _ => self.commit(id, statement, now_ms),
         }
@@ -425,7 +426,7 @@ impl SimServer {
     fn commit(&mut self, id: u64, statement: &Statement, now_ms: u64) -> Turn {
         let payload = match statement {
             Statement::Insert(row) => Payload::Rows(vec![*row]),
-            Statement::LongUpdate(_) => Payload::Update,
+            Statement::LongUpdate(_) | Statement::WriteProbe => Payload::Update,
             Statement::CreateUser => Payload::User,
             Statement::CreateProof(part) => Payload::Proof(*part),
             Statement::WriteProof(recovery, epoch) => Payload::Verified(recovery.clone(), *epoch),

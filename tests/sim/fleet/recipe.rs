@@ -7,6 +7,7 @@ mod point;
 mod receiver;
 mod semi_sync;
 mod sessions;
+mod tend;
 
 use std::{collections::BTreeSet, future::Future, sync::Arc};
 
@@ -189,7 +190,7 @@ impl<W: Wire> Run<'_, W> {
             Action::Mark { .. } => Err(StepEnd::Refused { why: "not simulated".into() }),
             // Simulated servers have no events.
             Action::EnableEvents { .. } => Err(StepEnd::Refused { why: "not simulated".into() }),
-            Action::Tend(_) => Err(StepEnd::Refused { why: "not simulated".into() }),
+            Action::Tend(chore) => self.tend(chore).await,
             Action::ListBlockers { older_than_ms } => self.list_blockers(*older_than_ms).await,
             Action::KillWriters => self.kill_writers().await,
             Action::KillPredecessors => self.kill_predecessors().await,

@@ -153,6 +153,8 @@ pub enum Statement {
     CreateProof(ProofPart),
     /// The proof by a write: recovery and epoch.
     WriteProof(String, u64),
+    /// The probe write on an idle primary. It changes nothing on a read-only server.
+    WriteProbe,
 }
 
 /// What a backup locks.
