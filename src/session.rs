@@ -17,6 +17,9 @@ mod rows;
 mod settings;
 mod trail;
 
+#[allow(unused_imports)]
+pub(crate) use self::facts::routine as scheduled_events;
+
 #[doc(hidden)]
 pub use self::facts::parse_recorded;
 pub use self::{

@@ -184,7 +184,7 @@ impl Profile {
             all.push((Part::Replicas, self.replicas().to_owned()));
             all.push((Part::Durability, DURABILITY.to_owned()));
             all.push((Part::BinlogFilters, self.binlog_status().to_owned()));
-            all.push((Part::Events, EVENTS.to_owned()));
+            all.push((Part::Events, super::facts::routine::EVENTS.to_owned()));
             all.push((Part::MayProcess, MAY_PROCESS.to_owned()));
             all.push((Part::DumpThreads, self.dump_threads()));
             if self.flavor == Flavor::MySql && self.performance_schema {
@@ -337,14 +337,11 @@ const KEEPERS: &str = "SELECT DISTINCT t.PROCESSLIST_HOST AS host FROM performan
     JOIN performance_schema.threads t ON t.PROCESSLIST_ID = a.PROCESSLIST_ID \
     WHERE a.ATTR_NAME='quorate_purpose' AND a.ATTR_VALUE='executor'";
 
-/// Those of the oldest binlog. Its `Gtid_list` is the second, or the third where binlogs are encrypted.
-const FIRST_EVENTS: &str = "SHOW BINLOG EVENTS LIMIT 3";
+/// Those of the oldest binlog. Its `Gtid_list` is the second, or the third where binlogs are encrypted. The first `Gtid`
+/// follows the checkpoint.
+const FIRST_EVENTS: &str = "SHOW BINLOG EVENTS LIMIT 4";
 
 const MAY_PROCESS: &str = "SELECT COUNT(*) AS transactions FROM information_schema.INNODB_TRX";
-
-/// None where the scheduler is off. An account sees those of databases in which it has EVENT.
-const EVENTS: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer FROM information_schema.EVENTS \
-    WHERE STATUS='ENABLED' AND @@event_scheduler='ON'";
 
 const DURABILITY: &str =
     "SELECT @@sync_binlog AS sync_binlog, @@innodb_flush_log_at_trx_commit AS innodb_flush_log_at_trx_commit";

@@ -5,6 +5,7 @@ mod binlog_server;
 mod channels;
 mod parse;
 mod recorded;
+pub(crate) mod routine;
 
 use std::time::Duration;
 

@@ -17,6 +17,7 @@ use crate::{
         boot::BootObservation,
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
+        routine::Routine,
         server::Identity,
     },
 };
@@ -262,7 +263,7 @@ pub fn complete(seen: &Observation, mut facts: ServerFacts) -> ServerFacts {
                 claim.says = known.map(|known| known.says.clone()).unwrap_or_default();
             }),
         }
-        facts.routine = facts.routine.or_else(|| before.routine.clone());
+        facts.routine = Routine::latest(facts.routine, before.routine.as_ref());
     }
     facts
 }

@@ -8,7 +8,6 @@ use crate::{
         claim::Claim,
         facts::{DumpClient, ListedReplica, SemiSync, ServerFacts},
         gtid::GtidSet,
-        routine::{Routine, ScheduledEvent},
         server::{Flavor, Identity, Version},
         words::{is_uuid, tame},
     },
@@ -109,7 +108,7 @@ pub(super) fn facts(
             let by_sessions = answers.of(Part::Keepers).and_then(keepers);
             claims(set).into_iter().chain(by_sessions).collect()
         }),
-        routine: routine(&answers),
+        routine: super::routine::read(&answers),
         alliance: answers
             .of(Part::Alliance)
             .zip(profile.alliance)
@@ -210,25 +209,6 @@ fn keepers(set: &ResultSet) -> Option<Claim> {
 fn claims(set: &ResultSet) -> Vec<Claim> {
     let claim = |row: Row<'_>| Claim::read(row.get("name")?, row.get("says").unwrap_or_default());
     set.rows().filter_map(claim).collect()
-}
-
-/// What was read of it; `None` where nothing was.
-fn routine(answers: &Answers<'_>) -> Option<Routine> {
-    let (filters, events) = (answers.of(Part::BinlogFilters), answers.of(Part::Events));
-    filters.or(events)?;
-    let status = filters.and_then(ResultSet::first);
-    let filter = |column: &str| {
-        let names = status.as_ref()?.words(column, NAME_MAX);
-        (!names.is_empty()).then(|| format!("{column}={names}"))
-    };
-    let unlogged: Vec<String> =
-        [filter("binlog_do_db"), filter("binlog_ignore_db")].into_iter().flatten().collect();
-    let event = |row: Row<'_>| {
-        let text = |name: &str| row.get(name).map(str::to_owned);
-        Some(ScheduledEvent { database: text("db")?, name: text("name")?, definer: text("definer")? })
-    };
-    let events = events.map(|set| set.rows().filter_map(event).collect()).unwrap_or_default();
-    Some(Routine { unlogged: unlogged.join(", "), events })
 }
 
 fn replica(row: &Row<'_>) -> Option<ListedReplica> {
