@@ -37,7 +37,13 @@ pub async fn ensure(run: &RunDir, install: &Install) -> Result<PathBuf> {
         .await
         .with_context(|| format!("initialise a {} data directory", install.flavor))?;
     std::fs::create_dir_all(paths::servers())?;
-    if std::fs::rename(&building, &dir).is_err() && !dir.exists() {
+    // The servers may be on another file system than the run, and only a rename within one is atomic.
+    let staged = paths::servers().join(format!("staged-{}-{}", install.flavor, std::process::id()));
+    crate::process::run("mv", &["-T", &building.display().to_string(), &staged.display().to_string()])?;
+    let renamed = std::fs::rename(&staged, &dir);
+    // Another run may have been faster.
+    let _ = std::fs::remove_dir_all(&staged);
+    if renamed.is_err() && !dir.exists() {
         bail!("the template could not be moved to {}", dir.display());
     }
     Ok(dir)
