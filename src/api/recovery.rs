@@ -136,14 +136,7 @@ async fn failover(
     input: pb::FailoverRequest,
 ) -> Result<pb::OperationResponse, Status> {
     let pb::FailoverRequest { cluster, to, waive, request_id, validate_only, by } = input;
-    let mut waived = Vec::new();
-    if waive.len() > WAIVERS_MAX {
-        return Err(bad_field("waive", format!("at most {WAIVERS_MAX} rules")));
-    }
-    for number in waive {
-        let waiver = waiver_from(number).ok_or_else(|| bad_field("waive", "an unknown rule"))?;
-        waived.push(waiver);
-    }
+    let waived = waivers(Kind::Forced, &waive)?;
     let ask = Ask { kind: Kind::Forced, waived, kill_writers: false, cluster: &cluster, to: &to };
     operate(dispatcher, ask, Mutation { request_id: &request_id, validate_only, by: &by }).await
 }
@@ -152,9 +145,28 @@ async fn switchover(
     dispatcher: Dispatcher,
     input: pb::SwitchoverRequest,
 ) -> Result<pb::OperationResponse, Status> {
-    let pb::SwitchoverRequest { cluster, to, kill_writers, request_id, validate_only, by } = input;
-    let ask = Ask { kind: Kind::Switchover, waived: vec![], kill_writers, cluster: &cluster, to: &to };
+    let pb::SwitchoverRequest { cluster, to, kill_writers, waive, request_id, validate_only, by } = input;
+    let waived = waivers(Kind::Switchover, &waive)?;
+    let ask = Ask { kind: Kind::Switchover, waived, kill_writers, cluster: &cluster, to: &to };
     operate(dispatcher, ask, Mutation { request_id: &request_id, validate_only, by: &by }).await
+}
+
+/// Converts the waivers of a request. A switchover takes the waiver for prepared XA transactions, and a failover all others.
+fn waivers(kind: Kind, numbers: &[i32]) -> Result<Vec<Waiver>, Status> {
+    if numbers.len() > WAIVERS_MAX {
+        return Err(bad_field("waive", format!("at most {WAIVERS_MAX} rules")));
+    }
+    let convert = |number: &i32| match (waiver_from(*number), kind == Kind::Switchover) {
+        (None, _) => Err(bad_field("waive", "an unknown rule")),
+        (Some(Waiver::PreparedXa), false) => {
+            Err(bad_field("waive", "only a switchover checks for prepared XA transactions"))
+        }
+        (Some(waiver), true) if waiver != Waiver::PreparedXa => {
+            Err(bad_field("waive", "a switchover can only waive the check for prepared XA transactions"))
+        }
+        (Some(waiver), _) => Ok(waiver),
+    };
+    numbers.iter().map(convert).collect()
 }
 
 /// A role change as the client words it.

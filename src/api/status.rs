@@ -280,8 +280,11 @@ fn numbers(refusal: &Refusal) -> Vec<(&'static str, String)> {
         Refusal::TooFewAckers { candidate, acks, left } => {
             vec![("candidate", candidate.clone()), ("acks", acks.to_string()), ("left", left.to_string())]
         }
-        Refusal::PossibleDataLoss { why } | Refusal::NoWitness { why } => vec![("why", why.clone())],
+        Refusal::PossibleDataLoss { why }
+        | Refusal::NoWitness { why }
+        | Refusal::DrainLeavesTooFewAckers { why } => vec![("why", why.clone())],
         Refusal::LongStatement { .. }
+        | Refusal::PreparedXa { .. }
         | Refusal::CannotFollow { .. }
         | Refusal::OnlyObserves
         | Refusal::Invalid(_) => vec![],

@@ -15,7 +15,7 @@ pub use self::{
     groups::{NodesVerb, PolicyVerb},
     import::{ImportArgs, ImportVerb},
     proxy::ProxyArgs,
-    values::{Color, OnOff, Rule, Waive},
+    values::{Color, OnOff, Rule, SwitchoverWaive, Waive},
 };
 use super::duration::{Span, span};
 
@@ -188,7 +188,7 @@ pub enum Verb {
     },
     /// Change a healthy primary without losing a write. The old one becomes a replica.
     #[command(
-        after_help = "Refuses when a long statement or table lock would stretch the pause, and names it.\nExamples:\n  quorate switchover orders --dry-run\n  quorate switchover orders --to db2.example:3306"
+        after_help = "Refuses when a long statement or table lock would stretch the pause, or a prepared XA transaction exists, and names it.\nExamples:\n  quorate switchover orders --dry-run\n  quorate switchover orders --to db2.example:3306"
     )]
     Switchover {
         /// Which cluster.
@@ -202,6 +202,9 @@ pub enum Verb {
         /// End client sessions that hold transactions open, run statements or hold tables, instead of refusing.
         #[arg(long)]
         kill_writers: bool,
+        /// Check to waive.
+        #[arg(long, value_enum, value_name = "RULE")]
+        waive: Vec<SwitchoverWaive>,
         /// Do not wait for the end.
         #[arg(long)]
         no_wait: bool,

@@ -79,11 +79,12 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
         Verb::Ack { recovery, cluster, comment, .. } => {
             operate::acknowledge(session, out, recovery, cluster, comment).await
         }
-        Verb::Switchover { cluster, to, dry_run, kill_writers, no_wait } => {
+        Verb::Switchover { cluster, to, dry_run, kill_writers, waive, no_wait } => {
             let request = pb::SwitchoverRequest {
                 cluster,
                 to: to.unwrap_or_default(),
                 kill_writers,
+                waive: operate::switchover_waivers(&waive),
                 request_id: session.request_id.clone(),
                 validate_only: dry_run,
                 by: session.by.clone(),

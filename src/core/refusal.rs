@@ -185,6 +185,20 @@ pub enum Refusal {
         /// Ackers left.
         left: u32,
     },
+    /// Taking servers out would leave fewer semi-sync replicas than a commit waits for.
+    #[error("{why}")]
+    DrainLeavesTooFewAckers {
+        /// The numbers, and what to do instead.
+        why: String,
+    },
+    /// A prepared XA transaction could be committed on the old primary after a switchover.
+    #[error(
+        "the primary has {transactions}. Commit or roll back first, or switch over with --waive prepared-xa"
+    )]
+    PreparedXa {
+        /// The number and the names of the transactions.
+        transactions: String,
+    },
     /// Sessions that would stretch the pause of a switchover.
     #[error("{sessions}")]
     LongStatement {
@@ -267,7 +281,8 @@ impl Refusal {
             Self::WrongPhase { .. } => "WRONG_PHASE",
             Self::NoSafeCandidate { .. } => "NO_SAFE_CANDIDATE",
             Self::PossibleDataLoss { .. } => "POSSIBLE_DATA_LOSS",
-            Self::TooFewAckers { .. } => "TOO_FEW_ACKERS",
+            Self::TooFewAckers { .. } | Self::DrainLeavesTooFewAckers { .. } => "TOO_FEW_ACKERS",
+            Self::PreparedXa { .. } => "PREPARED_XA",
             Self::LongStatement { .. } => "LONG_STATEMENT",
             Self::CannotFollow { .. } => "CANNOT_FOLLOW",
             Self::Held { .. } => "SERVER_HELD",

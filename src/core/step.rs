@@ -95,6 +95,30 @@ pub enum Action {
         /// What must be applied.
         until: GtidSet,
     },
+    /// Make the applier work without delay, keeping the relay log, and wait a moment for it to reach `until`. Changes nothing if
+    /// `until` is executed. Ends done whenever the applier works: the facts tell how far it is.
+    ApplyRelayLog {
+        /// Channel name.
+        channel: String,
+        /// The transactions that are waited for.
+        until: GtidSet,
+    },
+    /// Undo what `ApplyRelayLog` changed in the channel.
+    RestoreDelay {
+        /// Channel name.
+        channel: String,
+        /// The delay that the channel had.
+        seconds: u64,
+    },
+    /// Count errant transactions that the future source has purged as executed, so that the source accepts this replica.
+    SkipPurged {
+        /// Channel name.
+        channel: String,
+        /// The future source.
+        source: Address,
+        /// The source's errant transactions that may be purged.
+        errant: GtidSet,
+    },
     /// Forget the source: stop both threads and reset the channel, after the relay log was proven applied up to `until`.
     Detach {
         /// Channel name.
@@ -179,6 +203,9 @@ impl Action {
             Self::Fence => "fence",
             Self::Unfence { .. } => "unfence",
             Self::Drain { .. } => "drain",
+            Self::ApplyRelayLog { .. } => "apply_relay_log",
+            Self::RestoreDelay { .. } => "restore_delay",
+            Self::SkipPurged { .. } => "skip_purged",
             Self::Detach { .. } => "detach",
             Self::Point { .. } => "point",
             Self::EnableSemiSyncSource { .. } => "enable_semi_sync_source",
@@ -228,8 +255,12 @@ impl fmt::Display for Step {
     }
 }
 
-/// What a [`Blocker`] is called that stands in nobody's way: a prepared XA transaction can be committed through any fence.
+/// The kind of a [`Blocker`] that stands for prepared XA transactions, which can be committed through any fence. The note of a
+/// step that makes a server read-only contains these words if it found any.
 pub const PREPARED_XA: &str = "prepared XA";
+
+/// The kind of a [`Blocker`] that stands for scheduled events which Quorate may not see. It is only a warning.
+pub const UNSEEN_EVENTS: &str = "unseen events";
 
 /// A client session that stands in the way of a switchover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -244,7 +275,7 @@ pub struct Blocker {
     pub for_ms: u64,
     /// What it does, cut to 200 characters; literals are not removed by the server, so it is shown to operators only.
     pub statement: String,
-    /// `statement`, `transaction`, `table lock` or [`PREPARED_XA`].
+    /// `statement`, `transaction`, `table lock`, [`PREPARED_XA`] or [`UNSEEN_EVENTS`].
     pub kind: String,
 }
 

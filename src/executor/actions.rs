@@ -5,17 +5,21 @@ mod apply;
 mod binlog_server;
 mod channel;
 mod coordinates;
+mod delay;
+mod errant;
 mod events;
 mod fence;
 mod mark;
 mod persist;
 mod place;
 mod point;
+mod purge;
 mod rebuild;
 mod receiver;
 mod semi_sync;
 mod sessions;
 mod skip;
+mod source;
 mod tend;
 mod verify;
 mod write_probe;
@@ -43,6 +47,11 @@ async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEnd, StepEnd>
             fence::unfence(run, *semi_sync_acks, must_hold).await
         }
         Action::Drain { channel, until } => apply::drain(run, channel, until).await,
+        Action::ApplyRelayLog { channel, until } => delay::apply_relay_log(run, channel, until).await,
+        Action::RestoreDelay { channel, seconds } => delay::restore(run, channel, *seconds).await,
+        Action::SkipPurged { channel, source, errant } => {
+            errant::skip_purged(run, channel, source, errant).await
+        }
         Action::Detach { channel, until } => apply::detach(run, channel, until).await,
         Action::Point { channel, options, semi_sync_replica, wait } => {
             point::point(run, channel, options, *semi_sync_replica, *wait).await

@@ -231,6 +231,7 @@ fn decision() -> Decision {
         ackers: vec![],
         siblings: vec![Revoked { target: target(4), channel: String::new() }],
         considered: considered(),
+        special: Default::default(),
     }
 }
 

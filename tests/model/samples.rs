@@ -8,7 +8,7 @@ use quorate::{
         analysis::{Class, Code, Evidence, Finding, PrimarySign, ReplicaSign, Verdict},
         plan::marks::{Marks, Remembered},
         replicated::State,
-        structure::{Cluster, Durability, Member, MemberState, Switch},
+        structure::{Cluster, Durability, Member, MemberState},
     },
     model::{
         address::Address,
@@ -182,20 +182,10 @@ pub fn dead(node: u64, epoch: u64, primary: usize) -> DatedVerdict {
 /// The replicated state of a healthy cluster whose primary is P.
 pub fn state(policy: Policy, durability: Durability) -> State {
     let cluster = Cluster {
-        id: cluster_id(),
-        alias: None,
-        flavor: Flavor::MySql,
         primary: Some(id(0)),
-        epoch: 1,
         members: (0..SERVERS).map(|server| (id(server), member(server))).collect(),
-        generation: 1,
-        recoveries: Switch::default(),
         durability,
-        slot: None,
-        failed_attempts: 0,
-        retry_not_before_ms: 0,
-        witness: None,
-        untold: Default::default(),
+        ..Cluster::new(cluster_id(), Flavor::MySql)
     };
     State {
         voters: (1..=VOTERS).map(|node| (node, format!("i{node}"))).collect(),

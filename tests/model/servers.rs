@@ -155,6 +155,7 @@ fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), E
                 return Err(Ended::Unknown("still applying"));
             }
         }
+        Action::ApplyRelayLog { .. } => this.executed = this.executed.merge(this.received),
         Action::Detach { until, .. } => {
             if !samples::holds(this.executed, until) || !this.applied() {
                 return Err(Ended::Refused("not applied yet"));
@@ -183,6 +184,8 @@ fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), E
         Action::VerifyWrite { .. } => this.executed.0[server] = this.executed.0[server].max(1),
         Action::RestartReceiver { .. }
         | Action::ReadFacts
+        | Action::RestoreDelay { .. }
+        | Action::SkipPurged { .. }
         | Action::Mark { .. }
         | Action::EnableEvents { .. }
         | Action::Tend(_)
@@ -202,6 +205,7 @@ pub fn lasts(action: &Action) -> bool {
             | Action::KillWriters
             | Action::KillPredecessors
             | Action::Drain { .. }
+            | Action::ApplyRelayLog { .. }
             | Action::VerifyWrite { .. }
     )
 }

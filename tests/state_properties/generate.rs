@@ -339,6 +339,7 @@ impl Draw {
             ackers: vec![],
             siblings: others.iter().map(|m| Revoked { target: m.target(), channel: String::new() }).collect(),
             considered: vec![],
+            special: Default::default(),
         }
     }
 

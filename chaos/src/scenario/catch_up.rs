@@ -1,5 +1,214 @@
-//! Failovers in which a replica must catch up first.
+//! Failovers in which a replica must catch up first, and role changes beside delayed replicas, errant and prepared transactions.
 
 use super::Scenario;
+use crate::{flavor::Flavor, pause, record::Outcome, stage::Stage, wait};
+use anyhow::{Result, ensure};
+use std::time::Duration;
 
-pub const ALL: &[Scenario] = &[];
+pub const ALL: &[Scenario] = &[
+    Scenario::new(
+        "catch-up",
+        "Only a replica that should not be promoted has the last commits: the other one fetches them and is promoted",
+        |stage| Box::pin(catch_up(stage)),
+    )
+    .varying(&["semi-sync, delayed", "must-not", "downtime", "semi-sync, must-not", "delayed"])
+    .on(|shape| shape.replicas = 2)
+    .losing_nothing(),
+    Scenario::new(
+        "catch-up-leader-dies",
+        "The leader dies while a delayed replica applies its relay log for the candidate",
+        |stage| Box::pin(catch_up(stage)),
+    )
+    .varying(&["catch-up:after", "catch-up:before"])
+    .on(|shape| {
+        shape.replicas = 2;
+        shape.wait_for_acks();
+    })
+    .with_pause_points(),
+    Scenario::new(
+        "delayed-replica",
+        "A delayed replica is moved, stopped and started, keeps its binlogs from a purge, and follows a new primary at once",
+        |stage| Box::pin(delayed_replica(stage)),
+    )
+    .on(|shape| shape.replicas = 2),
+    Scenario::new(
+        "purged-errant",
+        "The candidate has run a FLUSH of its own and purged it: the other replica follows it all the same",
+        |stage| Box::pin(purged_errant(stage)),
+    )
+    .on(|shape| shape.replicas = 2),
+    Scenario::new(
+        "refused-switchover",
+        "A switchover is refused while an XA transaction is prepared, and while every replica is in downtime",
+        |stage| Box::pin(refused_switchover(stage)),
+    )
+    .on(|shape| shape.replicas = 2)
+    .ends(&[Outcome::Nothing]),
+];
+
+const PATIENT: Duration = Duration::from_secs(30);
+
+/// Returns the number of rows with a negative key, which only these scenarios write, that a server has applied.
+async fn marked_rows(stage: &Stage<'_>, server: usize) -> Result<String> {
+    let mut root = stage.topology.server(server).root(PATIENT);
+    Ok(root.value("SELECT COUNT(*) FROM app.writes WHERE id<0").await?.unwrap_or_default())
+}
+
+/// Checks that server 3 receives a new row from the primary and does not apply it.
+async fn check_still_delayed(stage: &Stage<'_>, row: i64) -> Result<()> {
+    let before = marked_rows(stage, 3).await?;
+    stage.primary().admin(&[&format!("INSERT INTO app.writes VALUES ({row}, 0)")]).await?;
+    let seen = stage.client().count();
+    wait::until("further writes", PATIENT, async || (stage.client().count() > seen + 20).then_some(()))
+        .await?;
+    ensure!(marked_rows(stage, 3).await? == before, "the delayed replica has applied a row that is not due");
+    Ok(())
+}
+
+/// Ends the delay of server 3, so that the servers can be compared at the end.
+async fn end_delay(stage: &Stage<'_>) -> Result<()> {
+    stage.group.change(&["delay", &stage.topology.server(3).address(), "0s"]).await.map(drop)
+}
+
+async fn catch_up(stage: &mut Stage<'_>) -> Result<()> {
+    let (candidate, donor) = (stage.topology.server(2), stage.topology.server(3).address());
+    let variant = stage.record.variant.clone();
+    let leader_dies = variant.starts_with("catch-up:");
+    let is_delayed = leader_dies || variant.ends_with("delayed");
+    if is_delayed {
+        stage.group.change(&["delay", &donor, "1h"]).await?;
+    } else if variant == "downtime" {
+        stage.group.change(&["promotion-rule", &donor, "prefer"]).await?;
+        stage.group.change(&["drain", &donor, "--for", "1h", "--why", "reboot"]).await?;
+    } else {
+        stage.group.change(&["promotion-rule", &donor, "must-not"]).await?;
+    }
+    candidate.admin(&[stage.topology.flavor.stop_receiver()]).await?;
+    let seen = stage.client().count();
+    wait::until("writes that the candidate lacks", PATIENT, async || {
+        (stage.client().count() > seen + 20).then_some(())
+    })
+    .await?;
+    stage.client().rest(true);
+    // Without semi-sync, the last writes are still on their way to the donor.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let since = stage.mark_fault();
+    stage.primary().kill().await?;
+    stage.fault_is_in_place();
+    stage.client().rest(false);
+    if leader_dies {
+        pause::held(stage, &variant).await?.kill().await?;
+        pause::go_on(stage)?;
+    }
+    stage.await_recovery(&[1], since).await?;
+    if stage.record.outcome != Outcome::Recovered {
+        return Ok(());
+    }
+    ensure!(stage.primary == 2, "server {} was promoted", stage.primary);
+    if is_delayed {
+        check_still_delayed(stage, -1).await?;
+        end_delay(stage).await?;
+    }
+    Ok(())
+}
+
+async fn delayed_replica(stage: &mut Stage<'_>) -> Result<()> {
+    let [primary, sibling, delayed] = [1, 2, 3].map(|number| stage.topology.server(number).address());
+    stage.group.change(&["delay", &delayed, "1h"]).await?;
+    let commands: [(&[&str], Option<usize>); 6] = [
+        (&["move", &delayed, "--below", &sibling], Some(2)),
+        (&["drain", &sibling, "--for", "10m", "--why", "work"], Some(1)),
+        (&["return", &sibling], Some(2)),
+        (&["move", &delayed, "--up"], Some(1)),
+        (&["replica", "stop", &delayed], None),
+        (&["replica", "start", &delayed], Some(1)),
+    ];
+    for ((command, source), row) in commands.into_iter().zip(1..) {
+        check_still_delayed(stage, -row).await?;
+        stage.group.change(command).await?;
+        if let Some(source) = source.map(|number| stage.topology.server(number)) {
+            stage.topology.wait_follows(&stage.topology.server(3), &source, PATIENT).await?;
+        }
+    }
+    for (number, address) in [(1, &primary), (2, &sibling)] {
+        let server = stage.topology.server(number);
+        server.admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
+        check_still_delayed(stage, -10 - number as i64).await?;
+        let (code, said) =
+            stage.group.verb(&["purge-logs", address, "--before", &newest_binlog(stage, number)]).await?;
+        ensure!(code != 0 && said.contains("not executed"), "the purge on {address} was not refused: {said}");
+    }
+    let since = stage.mark_fault();
+    stage.primary().kill().await?;
+    stage.fault_is_in_place();
+    stage.await_recovery(&[1], since).await?;
+    ensure!(marked_rows(stage, 3).await? == "0", "the delayed replica has applied rows that are not due");
+    end_delay(stage).await
+}
+
+fn newest_binlog(stage: &Stage<'_>, server: usize) -> String {
+    let newest = stage.topology.server(server).binlogs().pop();
+    newest.and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned())).unwrap_or_default()
+}
+
+async fn purged_errant(stage: &mut Stage<'_>) -> Result<()> {
+    let (candidate, other) = (stage.topology.server(2), stage.topology.server(3));
+    stage.group.change(&["promotion-rule", &other.address(), "must-not"]).await?;
+    match stage.topology.flavor {
+        Flavor::Mysql => candidate.admin(&["FLUSH PRIVILEGES"]).await?,
+        // In the primary's domain it would stop the applier (`gtid_strict_mode`).
+        Flavor::Mariadb => drop(candidate.hold(&["SET SESSION gtid_domain_id=7", "FLUSH PRIVILEGES"]).await?),
+    }
+    candidate.admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
+    let purge = format!("PURGE BINARY LOGS TO '{}'", newest_binlog(stage, 2));
+    wait::every(Duration::from_millis(100), "the purge", PATIENT, async || {
+        candidate.admin(&[&purge]).await.ok().filter(|()| candidate.binlogs().len() == 1)
+    })
+    .await?;
+    let since = stage.mark_fault();
+    stage.primary().kill().await?;
+    stage.fault_is_in_place();
+    stage.await_recovery(&[1], since).await
+}
+
+async fn refused_switchover(stage: &mut Stage<'_>) -> Result<()> {
+    let primary = stage.primary();
+    let address = primary.address();
+    let drain = ["drain", &address, "--for", "10m", "--why", "work"];
+    drop(
+        primary
+            .hold(&[
+                "XA START 'pay'",
+                "INSERT INTO app.writes VALUES (-1, 0)",
+                "XA END 'pay'",
+                "XA PREPARE 'pay'",
+            ])
+            .await?,
+    );
+    stage.mark_fault();
+    stage.fault_is_in_place();
+    wait::every(Duration::from_millis(100), "the plan to name the transaction", PATIENT, async || {
+        let (_, said) = stage.group.verb(&["switchover", &address, "--dry-run"]).await.ok()?;
+        said.contains("--waive prepared-xa").then_some(())
+    })
+    .await?;
+    for command in [&["switchover", &address][..], &drain] {
+        let (code, said) = stage.group.verb(command).await?;
+        ensure!(code != 0 && said.contains("PREPARED_XA"), "`{}` was not refused: {said}", command[0]);
+    }
+    let (_, said) =
+        stage.group.verb(&["switchover", &address, "--dry-run", "--waive", "prepared-xa"]).await?;
+    ensure!(!said.contains("PREPARED_XA"), "the waiver has no effect: {said}");
+    primary.admin(&["XA ROLLBACK 'pay'"]).await?;
+
+    for replica in stage.topology.others(1) {
+        stage.group.change(&["promotion-rule", &replica.address(), "prefer"]).await?;
+        stage.group.change(&["drain", &replica.address(), "--for", "10m", "--why", "work"]).await?;
+    }
+    let (code, said) = stage.group.verb(&drain).await?;
+    ensure!(
+        code != 0 && said.contains("in downtime"),
+        "the primary was drained to a server in downtime: {said}"
+    );
+    stage.await_nothing(Duration::from_secs(1)).await
+}

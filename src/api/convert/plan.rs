@@ -67,6 +67,11 @@ fn action_text(action: &Action) -> String {
         Action::Unfence { .. } => "accept client writes again".into(),
         Action::Drain { until, .. } if until.is_empty() => "apply all it received".into(),
         Action::Drain { until, .. } => format!("apply all it received, at least {until}"),
+        Action::ApplyRelayLog { until, .. } => format!("apply {until} without delay"),
+        Action::RestoreDelay { seconds, .. } => format!("get its delay of {seconds} s back"),
+        Action::SkipPurged { source, errant, .. } => {
+            format!("skip the errant transactions {errant} of {source}, as far as they are purged there")
+        }
         Action::Detach { until, .. } if until.is_empty() => "forget its source".into(),
         Action::Detach { until, .. } => format!("forget its source once {until} is applied"),
         Action::Point { options, .. } => format!("replicate from {}", options.source),

@@ -126,6 +126,7 @@ fn waiver(waiver: Waiver) -> pb::Waiver {
         Waiver::Disabled => pb::Waiver::Disabled,
         Waiver::Verdict => pb::Waiver::Verdict,
         Waiver::Loss => pb::Waiver::Loss,
+        Waiver::PreparedXa => pb::Waiver::PreparedXa,
     }
 }
 
@@ -137,6 +138,7 @@ pub fn waiver_from(number: i32) -> Option<Waiver> {
         pb::Waiver::Disabled => Some(Waiver::Disabled),
         pb::Waiver::Verdict => Some(Waiver::Verdict),
         pb::Waiver::Loss => Some(Waiver::Loss),
+        pb::Waiver::PreparedXa => Some(Waiver::PreparedXa),
     }
 }
 

@@ -27,6 +27,13 @@ pub enum Waive {
     Loss,
 }
 
+/// Check of a switchover that an operator waives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum SwitchoverWaive {
+    /// Although a prepared XA transaction exists: its coordinator could still commit it on the old primary.
+    PreparedXa,
+}
+
 /// Preference as candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Rule {

@@ -9,7 +9,7 @@ use super::{ask, recovery};
 use crate::{
     cli::{
         Printer,
-        args::Waive,
+        args::{SwitchoverWaive, Waive},
         connect::Session,
         error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
         json, show,
@@ -30,6 +30,11 @@ pub fn waiver(waive: Waive) -> pb::Waiver {
         Waive::Verdict => pb::Waiver::Verdict,
         Waive::Loss => pb::Waiver::Loss,
     }
+}
+
+/// Returns the API's numbers for the waivers of a switchover.
+pub fn switchover_waivers(waive: &[SwitchoverWaive]) -> Vec<i32> {
+    waive.iter().map(|SwitchoverWaive::PreparedXa| pb::Waiver::PreparedXa.into()).collect()
 }
 
 /// Names the rule to waive against this refusal, where there is one.

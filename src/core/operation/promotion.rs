@@ -6,7 +6,8 @@
 //! switchover  Fence ──► Decide ─► Drain ─► [Ackers] ─► Commit ─► ...                              │
 //!     └──────────┴────────┴──────────┴─────────┴──► Undo ─► Finish (cancelled)                    └─► over
 //! ```
-//! A candidate that does not drain in time may be passed over for the next one, by a decision anew, within `Drain`.
+//! A candidate that does not drain in time may be passed over for the next one, by a decision anew, within `Drain`. A
+//! candidate that lacks what another replica holds fetches it there, also within `Drain` (`catch_up`).
 //! `Commit` proposes the intent and, in parallel, detaches the candidate; both must be done before `Promote` makes it
 //! writable. Up to there everything is undone when it cannot go on; after it, it goes forward, or back to `Drain` once the
 //! candidate was seen closed with nothing written there (`opening`). `Undo` lasts as long as a fence of the old primary may
@@ -18,6 +19,7 @@
 
 mod ackers;
 mod advance;
+mod catch_up;
 mod drain;
 mod fences;
 mod opening;
@@ -173,6 +175,8 @@ pub struct Context<'a> {
 struct Running {
     step: Step,
     purpose: Purpose,
+    /// Actions that follow on the same server for the same purpose, each with its deadline.
+    then: Vec<(Action, u64)>,
 }
 
 /// Why a step runs: what its end means.
@@ -184,6 +188,7 @@ enum Purpose {
     Read,
     KillWriters,
     Drain,
+    CatchUp,
     Acker,
     SemiSyncSource,
     Detach,
@@ -220,6 +225,8 @@ pub struct Machine {
     decision: Option<Decision>,
     /// The next candidate, while the decision on it is being committed, and why the present one is passed over.
     next: Option<(Decision, String)>,
+    /// How far the candidate has fetched what a donor holds.
+    catch_up: catch_up::Progress,
     /// When a drain that was refused is tried again.
     drain_again_ms: Option<u64>,
     /// When those who were found held off are asked again.
@@ -284,6 +291,7 @@ impl Machine {
             fence_again_ms: 0,
             decision,
             next: None,
+            catch_up: catch_up::Progress::default(),
             drain_again_ms: None,
             others_again_ms: 0,
             said: None,
@@ -333,10 +341,16 @@ impl Machine {
     }
 
     fn run(&mut self, purpose: Purpose, target: Target, action: Action, deadline_ms: u64) -> Effect {
+        self.run_each(purpose, target, vec![(action, deadline_ms)])
+    }
+
+    /// Runs actions on one server one after the other. Only the end of the last one is handled, or a failure that stops them.
+    fn run_each(&mut self, purpose: Purpose, target: Target, mut actions: Vec<(Action, u64)>) -> Effect {
         let id = self.next_id;
         self.next_id += 1;
+        let (action, deadline_ms) = actions.remove(0);
         let step = Step::new(target, action);
-        self.running.insert(id, Running { step: step.clone(), purpose });
+        self.running.insert(id, Running { step: step.clone(), purpose, then: actions });
         Effect::Run { id, step, deadline_ms }
     }
 

@@ -5,6 +5,7 @@ use crate::{
     mistake::{Mistake, planted},
     model::{
         facts::{Channel, Receiver, ServerFacts},
+        gtid::GtidSet,
         server::Flavor,
     },
 };
@@ -35,4 +36,84 @@ pub fn stop_would_strand(facts: &ServerFacts, channel: &Channel) -> Option<Strin
     (facts.identity.flavor == Flavor::MariaDb && !is_applied(facts, channel)).then(|| {
         format!("its applier is broken (error {code}, {text}), and MariaDB would delete what is not applied: mend that first")
     })
+}
+
+/// Returns whether a delayed MariaDB replica has relay log that is not due yet. Changing or restarting its channel deletes that,
+/// and waiting for it would take as long as the delay.
+pub fn has_delayed_relay_log(facts: &ServerFacts, channel: &Channel) -> bool {
+    facts.identity.flavor == Flavor::MariaDb
+        && channel.by_gtid
+        && channel.delay_s > 0
+        && !is_applied(facts, channel)
+}
+
+/// Checks that `source` can send everything that a replica has received and not applied. The error is a predicate for the source.
+pub fn can_resend(source: &ServerFacts, facts: &ServerFacts, channel: &Channel) -> Result<(), String> {
+    let lacks = channel.received.subtract(&facts.executed).subtract(&source.executed);
+    let lacks = lacks
+        .subtract(&lacks.passed_at(&source.executed.subtract(&source.executed.written_by(&source.identity))));
+    if !lacks.is_empty() {
+        return Err(format!("lacks {lacks}"));
+    }
+    source
+        .has_purged_for(&facts.executed)
+        .map_or(Ok(()), |purged| Err(format!("has purged {purged} from its binlogs")))
+}
+
+/// Returns the position from which a MariaDB replica at `position` can replicate from a source that has `purged` its binlogs, if
+/// the replica lacks nothing of them but `errant` transactions.
+pub fn position_after_errant(position: &GtidSet, purged: &GtidSet, errant: &GtidSet) -> Option<GtidSet> {
+    let lacks = purged.subtract(&purged.passed_at(position));
+    let (GtidSet::MariaDb(skipped), GtidSet::MariaDb(beyond)) = (&lacks, position.subtract(purged)) else {
+        return None;
+    };
+    // In a domain where the replica is past the purged binlogs, moving its position would fetch transactions twice.
+    let skipped = GtidSet::MariaDb(skipped.subtract(&skipped.ahead_of(&beyond)));
+    let mut after = position.clone();
+    after.merge(&skipped);
+    (!skipped.is_empty() && errant.contains(&lacks)).then(|| after.position())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::samples;
+
+    fn maria(text: &str) -> GtidSet {
+        GtidSet::parse(Flavor::MariaDb, text).unwrap()
+    }
+
+    #[test]
+    fn a_mariadb_position_moves_past_purged_transactions_only_if_all_are_errant() {
+        for (position, purged, errant, after) in [
+            ("0-1-7", "0-1-7,0-2-8", "0-2-8", Some("0-2-8")),
+            ("0-1-9", "0-1-7,5-2-3", "5-2-4", Some("0-1-9,5-2-3")),
+            ("0-1-6", "0-1-7,0-2-8", "0-2-8", None),
+            ("0-1-8", "0-1-7,0-2-9", "0-2-9", None),
+            ("0-1-7", "0-1-7,0-2-9", "0-2-8", None),
+            ("0-1-9", "0-1-7,0-2-8", "0-2-8", None),
+        ] {
+            let moved = position_after_errant(&maria(position), &maria(purged), &maria(errant));
+            assert_eq!(moved, after.map(maria), "at {position}, purged {purged}");
+        }
+    }
+
+    #[test]
+    fn a_delayed_relay_log_may_go_only_if_the_source_can_send_it_again() {
+        let mut replica = ServerFacts { executed: maria("0-1-5"), ..samples::facts(Flavor::MariaDb, 3) };
+        (replica.channels[0].received, replica.channels[0].delay_s) = (maria("0-1-9"), 3_600);
+        assert!(has_delayed_relay_log(&replica, &replica.channels[0]));
+        for (executed, purged, can) in
+            [("0-1-9", "0-1-5", true), ("0-1-8,0-2-12", "", false), ("0-1-9", "0-1-6", false)]
+        {
+            let (executed, purged) = (maria(executed), Some(maria(purged)));
+            let source = ServerFacts { executed, purged, ..samples::facts(Flavor::MariaDb, 2) };
+            assert_eq!(
+                can_resend(&source, &replica, &replica.channels[0]).is_ok(),
+                can,
+                "{}",
+                source.executed
+            );
+        }
+    }
 }

@@ -3,8 +3,11 @@
 //! Completeness of received transactions comes first (in a switchover, which waits for equality: not to lag); then what speaks
 //! against it ([`reserve`]), whether the others can follow it (its purged binlogs, its version), promotion rule, datacenter, how
 //! much is still to apply, and the address as the last tie-break. Every member gets a sentence that says why it was chosen or
-//! passed over.
+//! passed over. What a candidate can fetch from another replica (`catch_up`) counts as received.
 
+pub mod ahead;
+mod catch_up;
+mod errant;
 mod loss;
 mod reserve;
 pub mod second_tier;
@@ -22,8 +25,8 @@ use crate::{
     core::{
         refusal::{Considered, Refusal},
         replicated::{
-            recovery::{Decision, Kind, Recovery, Revoked, Waiver},
-            state::State,
+            recovery::{CatchUp, Decision, Kind, Recovery, Revoked, SpecialCases, Waiver},
+            state::{DESIRED_STATE_LEVEL, State},
         },
         step::StepEnd,
         structure::{Cluster, Member, MemberState, Target},
@@ -96,9 +99,31 @@ struct Candidate<'a> {
     behind: Option<&'a Member>,
     /// Why it is promoted only where nobody else is left.
     against: Against,
+    /// Its errant transactions that its replicas skip as far as they are purged.
+    purged_errant: Option<GtidSet>,
+    /// What it would fetch from another replica before its promotion.
+    catch_up: Option<CatchUp>,
+    /// Why it cannot fetch from other replicas that hold more, one sentence for each.
+    unusable_donors: Vec<String>,
 }
 
 impl Candidate<'_> {
+    /// Returns what it holds after its catch-up.
+    fn will_hold(&self) -> GtidSet {
+        let mut all = self.held.clone();
+        self.catch_up.iter().for_each(|catch_up| all.merge(&catch_up.missing));
+        all
+    }
+
+    /// Returns whether every other replica can replicate from it.
+    fn suits_followers(&self) -> bool {
+        self.older.is_none() && self.stranded.is_empty()
+    }
+
+    fn unusable_donors_text(&self) -> String {
+        self.unusable_donors.iter().map(|why| format!("; {why}")).collect()
+    }
+
     /// Too far behind to be waited for gladly.
     fn lags(&self) -> bool {
         self.lag_s.is_none_or(|lag| lag >= SWITCHOVER_LAG_S)
@@ -124,7 +149,10 @@ impl Candidate<'_> {
             true => format!("it replicates through binlog server {}", source.address),
             false => format!("its source {} is gone, too", source.address),
         });
-        let all = [behind, self.strands(), self.against_it(), last_resort];
+        let skips = self.purged_errant.as_ref().map(|errant| {
+            format!("its replicas skip its errant transactions {errant} as far as they are purged from its binlogs")
+        });
+        let all = [behind, self.strands(), self.against_it(), skips, last_resort];
         all.into_iter().flatten().map(|why| format!("; {why}")).collect()
     }
 }
@@ -153,13 +181,30 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
             || is_acker(recovery, sets, member)
             || candidates.iter().any(|c| c.member.server == member.server)
     });
+    candidates.retain(|candidate| match too_far(state, recovery, candidate.member) {
+        None => true,
+        Some(why) => {
+            considered.push(passed(candidate.member, why));
+            false
+        }
+    });
     if !planted(Mistake::ErrantServerPromoted) {
-        reserve::hold_back(state, recovery, &mut candidates, sets, &mut considered);
+        reserve::assess(state, recovery, &mut candidates, sets);
     }
+    catch_up::assign(state, cluster, recovery, sets, &held, &mut candidates);
+    reserve::hold_back(recovery, &mut candidates, &mut considered);
     loss::check_semi_sync(cluster, recovery, sets, &held)?;
     let best = best(state, recovery, &mut candidates, &held, &mut considered)?;
-    let known = known_transactions(union(cluster, recovery, sets, |_| true), sets);
+    let mut known = known_transactions(union(cluster, recovery, sets, |_| true), sets);
+    let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
+    // A donor that has died since is not among the sets any more.
+    catch_ups.iter().for_each(|earlier| known.merge(&earlier.missing));
     let mut must_hold = best.in_hand.clone();
+    if let Some(catch_up) = &best.catch_up {
+        must_hold.merge(&catch_up.missing);
+        must_hold.merge(&catch_up.skipped);
+        catch_ups.push(catch_up.clone());
+    }
     // A switchover waits for equality with the fenced old primary, so that nothing is lost.
     if recovery.kind == Kind::Switchover && !planted(Mistake::SwitchoverWithoutEquality) {
         must_hold.merge(&known);
@@ -172,11 +217,6 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
         .values()
         .filter(|m| m.server != best.member.server && is_sibling(cluster, recovery, m))
         .collect();
-    let ackers: Vec<Revoked> =
-        others.iter().filter(|m| is_acker(recovery, sets, m)).map(|m| revoked(m, recovery)).collect();
-    let unprotected = too_few_ackers(state, recovery, best.member, ackers.len())?;
-    let acks = recovery.semi_sync.as_ref().map(|(acks, _)| *acks).filter(|_| unprotected.is_none());
-    let ackers = if acks.is_some() { ackers } else { Vec::new() };
     assert!(
         best.member.server != recovery.old_primary.server
             && cluster.members.contains_key(&best.member.server),
@@ -184,17 +224,34 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
         best.member.address
     );
     considered.sort_by(|a, b| (Reverse(a.chosen), &a.address).cmp(&(Reverse(b.chosen), &b.address)));
-    Ok(Decision {
+    let mut decision = Decision {
         candidate: best.member.target(),
         channel: best.channel.name.clone(),
         must_hold,
         lost,
-        semi_sync_acks: acks,
-        unprotected,
-        ackers,
-        siblings: others.into_iter().map(|m| revoked(m, recovery)).collect(),
+        semi_sync_acks: None,
+        unprotected: None,
+        ackers: Vec::new(),
+        siblings: others.iter().map(|m| revoked(m, recovery)).collect(),
         considered,
-    })
+        special: SpecialCases::default(),
+    };
+    if state.feature_level >= DESIRED_STATE_LEVEL {
+        decision.special = SpecialCases {
+            catch_ups,
+            ahead: Vec::new(),
+            purged_errant: best.purged_errant.clone(),
+            candidate_in_downtime: state.downtimes.contains_key(&best.member.server),
+        };
+        ahead::name(recovery, sets, &mut decision);
+    }
+    let follows = |m: &&&Member| is_acker(recovery, sets, m) && !decision.special.ahead.contains(&m.server);
+    let ackers: Vec<Revoked> = others.iter().filter(follows).map(|m| revoked(m, recovery)).collect();
+    decision.unprotected = too_few_ackers(state, recovery, best.member, ackers.len())?;
+    if let Some((acks, _)) = recovery.semi_sync.as_ref().filter(|_| decision.unprotected.is_none()) {
+        (decision.semi_sync_acks, decision.ackers) = (Some(*acks), ackers);
+    }
+    Ok(decision)
 }
 
 /// Whether a semi-sync cluster would go on without, for want of ackers; refused where policy wants that. An operator who
@@ -209,7 +266,7 @@ fn too_few_ackers(
         return Ok(None);
     };
     let accepted = recovery.waived.contains(&Waiver::Loss);
-    if state.policy.on_too_few_ackers == TooFewAckers::Refuse && !accepted {
+    if state.policy_of(&recovery.cluster).on_too_few_ackers == TooFewAckers::Refuse && !accepted {
         return Err(Refusal::TooFewAckers {
             candidate: candidate.address.to_string(),
             acks: *acks,
@@ -292,8 +349,24 @@ fn eligible<'a>(
     if let (Kind::Switchover, Some(why)) = (recovery.kind, sets.held_off.get(&member.server)) {
         return Err(format!("it cannot be opened to writes now: {why}"));
     }
-    if channel.delay_s > 0 {
-        return Err(format!("it is delayed by {} s on purpose", channel.delay_s));
+    // A donor's delay may be suspended at the moment.
+    let suspended = recovery.decision.as_ref().and_then(|d| d.special.delay_to_restore(&member.server));
+    let delay_s = channel.delay_s.max(suspended.unwrap_or(0));
+    if delay_s > 0 {
+        let as_donor = match recovery.kind != Kind::Switchover && state.feature_level >= DESIRED_STATE_LEVEL {
+            true => {
+                "; if only it holds the last transactions, it applies its relay log to pass them on, and gets its delay back"
+            }
+            false => "",
+        };
+        return Err(format!("it is delayed by {delay_s} s on purpose{as_donor}"));
+    }
+    // The present primary will do, so a server in downtime is not even a last resort, unless the operator names it.
+    if recovery.kind == Kind::Switchover
+        && recovery.to.as_ref() != Some(&member.server)
+        && let Some(downtime) = reserve::downtime(state, &member.server)
+    {
+        return Err(downtime);
     }
     let in_hand = match planted(Mistake::CandidateByExecutedSet) {
         true => facts.executed.clone(),
@@ -306,11 +379,27 @@ fn eligible<'a>(
     let mut held = in_hand.clone();
     held.merge(&passed);
     let older = older_follower(cluster, recovery, member, facts, sets);
-    let stranded = stranded(cluster, recovery, member, facts, sets);
+    let purged_errant = errant::purged(state, recovery, sets, facts);
+    let stranded = stranded(cluster, recovery, member, facts, purged_errant.as_ref(), sets);
     let behind = second_tier::source(cluster, recovery, member);
     let against = Against::default();
     let lag_s = sets.lags.get(&member.server).copied().or(channel.lag_s);
-    Ok(Candidate { member, facts, channel, lag_s, in_hand, held, rule, older, stranded, behind, against })
+    Ok(Candidate {
+        member,
+        facts,
+        channel,
+        lag_s,
+        in_hand,
+        held,
+        rule,
+        older,
+        stranded,
+        behind,
+        against,
+        purged_errant,
+        catch_up: None,
+        unusable_donors: Vec::new(),
+    })
 }
 
 /// MariaDB tells of what was received and not applied yet only where it ends: what the old primary had executed below that place
@@ -358,10 +447,12 @@ fn stranded(
     recovery: &Recovery,
     member: &Member,
     facts: &ServerFacts,
+    skipped: Option<&GtidSet>,
     sets: &Sets,
 ) -> Vec<String> {
     // MariaDB tells it in an inventory only: a plan would choose otherwise than the failover.
     let Some(purged @ GtidSet::MySql(_)) = &facts.purged else { return Vec::new() };
+    let purged = &skipped.map_or_else(|| purged.clone(), |skipped| purged.subtract(skipped));
     let followers =
         cluster.members.values().filter(|m| m.server != member.server && is_sibling(cluster, recovery, m));
     let lacks = |m: &&Member| sets.facts.get(&m.server).is_some_and(|of| !of.in_hand().contains(purged));
@@ -406,30 +497,24 @@ fn known_transactions(mut known: GtidSet, sets: &Sets) -> GtidSet {
 fn best<'a, 'b>(
     state: &State,
     recovery: &Recovery,
-    candidates: &'b mut Vec<Candidate<'a>>,
+    candidates: &'b mut [Candidate<'a>],
     held: &GtidSet,
     considered: &mut Vec<Considered>,
 ) -> Result<&'b Candidate<'a>, Refusal> {
     let old_datacenter = state.datacenter_of(&recovery.old_primary.address);
-    let mut kept = Vec::new();
-    for candidate in candidates.drain(..) {
-        match too_far(state, recovery, candidate.member) {
-            None => kept.push(candidate),
-            Some(why) => considered.push(passed(candidate.member, why)),
-        }
-    }
-    *candidates = kept;
     let is_switchover = recovery.kind == Kind::Switchover;
     let missing = |c: &Candidate<'_>| c.held.lacks(held);
     candidates.sort_by_cached_key(|c| {
         (
             (is_switchover && recovery.to.as_ref() != Some(&c.member.server)),
             // A switchover waits for equality: what is on its way now says nothing, only that one lags.
-            if is_switchover { u64::from(c.lags()) } else { missing(c) },
+            if is_switchover { u64::from(c.lags()) } else { c.will_hold().lacks(held) },
             recovery.to.as_ref() != Some(&c.member.server),
             c.against.weight(),
             c.stranded.len(),
             c.older.is_some(),
+            // A catch-up prolongs the outage. A server that is merely preferred takes over in a second step.
+            c.catch_up.is_some(),
             c.rule,
             state.datacenter_of(&c.member.address) != old_datacenter,
             c.behind.is_some(),
@@ -441,13 +526,14 @@ fn best<'a, 'b>(
     let Some(first) = candidates.first() else {
         return Err(Refusal::NoSafeCandidate { considered: std::mem::take(considered) });
     };
-    let missing = held.subtract(&first.held);
+    let missing = held.subtract(&first.will_hold());
     let may_lack = is_switchover || recovery.waived.contains(&Waiver::Loss);
     if recovery.semi_sync.is_some() && !missing.is_empty() && !may_lack {
         return Err(Refusal::PossibleDataLoss {
             why: format!(
-                "no candidate holds everything that the ackers received; {} lacks {missing}",
-                first.member.address
+                "no candidate holds everything that the ackers received; {} lacks {missing}{}",
+                first.member.address,
+                first.unusable_donors_text()
             ),
         });
     }
@@ -458,14 +544,14 @@ fn best<'a, 'b>(
 /// Why a server may not be the primary where it stands. Whom an operator names may stand in any region.
 fn too_far(state: &State, recovery: &Recovery, member: &Member) -> Option<String> {
     let [old, new] = [&recovery.old_primary.address, &member.address].map(|at| state.datacenter_of(at));
-    let old = old?;
-    if !state.policy.allow_other_datacenter && new.as_ref() != Some(&old) {
+    let (old, policy) = (old?, state.policy_of(&recovery.cluster));
+    if !policy.allow_other_datacenter && new.as_ref() != Some(&old) {
         return Some("policy forbids a primary in another datacenter".into());
     }
     let home = state.region_of(&old)?;
     let region = new.as_ref().and_then(|datacenter| state.region_of(datacenter));
     let is_asked = recovery.to.as_ref() == Some(&member.server);
-    (region != Some(home) && !state.policy.allow_other_region && !is_asked).then(|| {
+    (region != Some(home) && !policy.allow_other_region && !is_asked).then(|| {
         let other = region.map_or_else(|| "in no known region".to_owned(), |name| format!("in region {name}"));
         format!("it stands {other}, the old primary in {home}, and policy (allow_other_region) forbids to leave that")
     })
@@ -497,19 +583,21 @@ fn explain(
     held: &GtidSet,
     considered: &mut Vec<Considered>,
 ) {
-    let lacks = held.subtract(&chosen.held);
+    let lacks = held.subtract(&chosen.will_hold());
     let holds = match (lacks.is_empty(), kind) {
+        (true, _) if chosen.catch_up.is_some() => "will hold everything that was received".to_owned(),
         (true, _) => "holds everything that was received".to_owned(),
         (false, Kind::Switchover) => format!("is waited for until it holds everything, {lacks} now"),
-        (false, _) => format!("holds most (lacks {lacks})"),
+        (false, _) => format!("holds most (lacks {lacks}{})", chosen.unusable_donors_text()),
     };
     let to_apply = chosen.facts.executed.lacks(&chosen.in_hand);
+    let catch_up = chosen.catch_up.as_ref().map(|catch_up| format!("; {catch_up}")).unwrap_or_default();
     let against = chosen.reservations();
     considered.push(Considered {
         server: chosen.member.server.clone(),
         address: chosen.member.address.to_string(),
         chosen: true,
-        why: format!("{holds}, {to_apply} still to apply, rule {}{against}", chosen.rule),
+        why: format!("{holds}, {to_apply} still to apply, rule {}{catch_up}{against}", chosen.rule),
     });
     for other in others {
         considered.push(passed(other.member, behind(kind, chosen, other, held)));
@@ -518,7 +606,7 @@ fn explain(
 
 /// Why one comes after the chosen one: the first rule by which they differ.
 fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &GtidSet) -> String {
-    let lacks = held.subtract(&other.held);
+    let lacks = held.subtract(&other.will_hold());
     if kind == Kind::Switchover {
         if other.lags() && !chosen.lags() {
             return match other.lag_s {
@@ -526,7 +614,7 @@ fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &Gtid
                 None => "how far it lags is not known".into(),
             };
         }
-    } else if !lacks.is_empty() && !held.subtract(&chosen.held).contains(&lacks) {
+    } else if !lacks.is_empty() && !held.subtract(&chosen.will_hold()).contains(&lacks) {
         return format!("it lacks {lacks}");
     }
     if let Some(against) = other.against.text().filter(|_| other.against.weight() > chosen.against.weight()) {
@@ -537,6 +625,9 @@ fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &Gtid
     }
     if let (None, Some(against)) = (&chosen.older, other.against_it()) {
         return against;
+    }
+    if let (None, Some(catch_up)) = (&chosen.catch_up, &other.catch_up) {
+        return format!("it lacks {}", catch_up.missing);
     }
     if other.rule != chosen.rule {
         return format!("its promotion rule is {}, the chosen one's {}", other.rule, chosen.rule);

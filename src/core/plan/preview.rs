@@ -10,7 +10,7 @@ use crate::{
             Decision, Kind, Phase, Recovery, State,
             recovery::{Revoked, Waiver},
         },
-        step::{Action, SourceOptions, Step},
+        step::{Action, Chore, SourceOptions, Step},
         structure::{Cluster, Member},
     },
     model::server::ServerId,
@@ -86,7 +86,7 @@ pub fn stages(
     let Some(old) = cluster.primary_member().map(|m| m.target()) else { return Vec::new() };
     let step = |target: &crate::core::structure::Target, action| Step::new(target.clone(), action);
     let candidate = &decision.candidate;
-    let policy = &state.policy;
+    let policy = state.policy_of(&cluster.id);
     let mut stages = Vec::new();
     if wish.kind == Kind::Switchover {
         let lock_wait_s = policy.switchover_pause_ms.div_ceil(1_000).max(1);
@@ -109,6 +109,26 @@ pub fn stages(
         stages.push(("revoke and fence".into(), steps));
     }
     let (channel, until) = (decision.channel.clone(), decision.must_hold.clone());
+    if let Some(catch_up) = decision.catch_up() {
+        let (donor, missing) = (&catch_up.donor, &catch_up.missing);
+        let apply =
+            |channel: &str| Action::ApplyRelayLog { channel: channel.to_owned(), until: missing.clone() };
+        let restore = |seconds| Action::RestoreDelay { channel: catch_up.donor_channel.clone(), seconds };
+        let skip = Action::Tend(Chore::CommitEmpty { set: catch_up.skipped.clone() });
+        let options = SourceOptions::of(&donor.address, policy);
+        let point = Action::Point { channel: channel.clone(), options, semi_sync_replica: None, wait: true };
+        let own = Action::Drain { channel: channel.clone(), until: decision.held_without_catch_up() };
+        let steps = [
+            Some(step(candidate, own)),
+            Some(step(donor, apply(&catch_up.donor_channel))),
+            catch_up.restore_delay_s.map(|seconds| step(donor, restore(seconds))),
+            (!catch_up.skipped.is_empty()).then(|| step(candidate, skip)),
+            Some(step(candidate, point)),
+            Some(step(candidate, apply(&channel))),
+            Some(step(candidate, Action::StopReceiver { channel: channel.clone() })),
+        ];
+        stages.extend(steps.into_iter().flatten().map(|step| ("catch up".into(), vec![step])));
+    }
     stages.push((
         "drain".into(),
         vec![step(candidate, Action::Drain { channel: channel.clone(), until: until.clone() })],
@@ -127,9 +147,13 @@ pub fn stages(
             wait: true,
         }
     };
+    let follow = |acker: Option<bool>, replica: &Revoked| {
+        let actions = decision.preparations(&replica.target.server, &replica.channel).into_iter();
+        actions.chain([point(acker, replica)]).map(|action| step(&replica.target, action)).collect::<Vec<_>>()
+    };
     if let Some(acks) = decision.semi_sync_acks {
         let mut steps = vec![step(candidate, Action::EnableSemiSyncSource { acks })];
-        steps.extend(decision.ackers.iter().map(|a| step(&a.target, point(Some(true), a))));
+        steps.extend(decision.ackers.iter().flat_map(|acker| follow(Some(true), acker)));
         stages.push(("ackers".into(), steps));
     }
     stages.push(("detach".into(), vec![step(candidate, Action::Detach { channel, until })]));
@@ -144,9 +168,10 @@ pub fn stages(
         // A source that would wait for acknowledgements as a replica applies nothing.
         let closes = wish.semi_sync.is_some() && sibling.target.server == old.server;
         let close = closes.then(|| step(&sibling.target, Action::DisableSemiSyncSource));
-        close.into_iter().chain([step(&sibling.target, point(acker, sibling))]).collect::<Vec<_>>()
+        close.into_iter().chain(follow(acker, sibling)).collect::<Vec<_>>()
     };
-    let repoint: Vec<Step> = decision.siblings.iter().flat_map(steps).collect();
+    let following = decision.siblings.iter().filter(|s| !decision.special.ahead.contains(&s.target.server));
+    let repoint: Vec<Step> = following.flat_map(steps).collect();
     if !repoint.is_empty() {
         stages.push(("re-point".into(), repoint));
     }

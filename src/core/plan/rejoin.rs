@@ -2,7 +2,7 @@
 //! quarantined with the exact errant set; and quarantined as well when it lost transactions of its own, which no source sends
 //! it, or needs some that the primary has purged.
 
-use super::applied::is_applied;
+use super::applied::{has_delayed_relay_log, is_applied};
 use crate::{
     core::{
         replicated::Recovery,
@@ -105,10 +105,11 @@ pub fn refused_for_good(pointed: &ServerFacts) -> Option<String> {
 }
 
 /// What a replica that was left behind must do before it is pointed elsewhere, in a sentence. MariaDB deletes what is received
-/// and not applied when its source is changed.
+/// and not applied when its source is changed. A delayed replica is not waited for: it receives that again.
 pub fn not_yet(order: &StandingOrder, returned: &ServerFacts) -> Option<String> {
     let [channel] = &returned.channels[..] else { return None };
-    let keeps = returned.identity.flavor == Flavor::MySql && channel.by_gtid;
+    let keeps = returned.identity.flavor == Flavor::MySql && channel.by_gtid
+        || has_delayed_relay_log(returned, channel);
     let waits = order.cause == Cause::LeftBehind && !keeps && !is_applied(returned, channel);
     waits.then(|| "it has not applied all that it received".to_owned())
 }

@@ -33,7 +33,7 @@ pub fn rank(state: &State, home: &Address, member: &Member) -> (PromotionRule, b
 }
 
 /// The direct replica of the primary that is preferred to it, and could take over now. `home`: where the old primary stands;
-/// `among`: whom the failover could have promoted.
+/// `among`: whom the failover could have promoted. Any replica is preferred to a primary that was promoted while in downtime.
 pub fn better<'a>(
     state: &State,
     cluster: &'a Cluster,
@@ -47,12 +47,22 @@ pub fn better<'a>(
             && member.state == MemberState::Normal
             && member.channels == 1
             && state.order_of(&member.server).is_none()
+            && state.rule_of(&member.server) != PromotionRule::MustNot
             && !state.downtimes.contains_key(&member.server);
         is_free && facts.get(&member.server).is_some_and(|facts| is_ready(member, facts))
     };
     let replicas = cluster.replicas_of(&primary.server).filter(could);
     let best = replicas.min_by_key(|member| (rank(state, home, member), member.address.clone()))?;
-    (rank(state, home, best) < rank(state, home, primary)).then_some(best)
+    let is_better = rank(state, home, best) < rank(state, home, primary);
+    (is_better || was_promoted_in_downtime(state, cluster)).then_some(best)
+}
+
+fn was_promoted_in_downtime(state: &State, cluster: &Cluster) -> bool {
+    let mut newest = state.recoveries.values().rev().filter(|recovery| recovery.cluster == cluster.id);
+    let promotion = newest.find(|recovery| recovery.ending == Some(Ending::Succeeded));
+    promotion.and_then(|recovery| recovery.decision.as_ref()).is_some_and(|decision| {
+        decision.special.candidate_in_downtime && cluster.primary.as_ref() == Some(&decision.candidate.server)
+    })
 }
 
 fn is_ready(member: &Member, facts: &ServerFacts) -> bool {
@@ -69,7 +79,7 @@ fn is_ready(member: &Member, facts: &ServerFacts) -> bool {
 
 /// The failover that made the present primary, where a second step may follow it. `own`: who asks for such steps.
 pub fn after<'a>(state: &'a State, cluster: &Cluster, own: &str) -> Option<&'a Recovery> {
-    if state.policy.second_step == SecondStep::Leave || cluster.slot.is_some() {
+    if state.policy_of(&cluster.id).second_step == SecondStep::Leave || cluster.slot.is_some() {
         return None;
     }
     let ours = |recovery: &&Recovery| {

@@ -29,6 +29,7 @@ fn published() -> (State, AuditEntry) {
             ackers: vec![],
             siblings: vec![],
             considered: vec![],
+            special: Default::default(),
         }),
         ..samples::recovery(Flavor::MySql)
     };

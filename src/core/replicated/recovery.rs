@@ -9,16 +9,19 @@
 //! *Being undone* is no phase: it is recorded beside it (`Undo`), so that a successor undoes on and never promotes, and
 //! so that a start of the primary class may supersede it. It ends when no fence of the old primary may land any more.
 //!
-//! *Decided* may be entered again: for the next candidate (`passed_over`), and from *Intent* once a candidate that could not be
+//! *Decided* may be entered again: for the next candidate (`passed_over`), after a catch-up that failed, and from *Intent* once a candidate that could not be
 //! opened was seen closed, with nothing written there.
 //!
 //! These are the committed phases. Everything between two of them is re-derived from the servers when another leader
 //! resumes it: a step record helps the reader, and is never trusted by a resumption.
 
+mod special;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::special::{CatchUp, SpecialCases};
 use crate::{
     core::{
         agreement::DatedVerdict,
@@ -96,6 +99,8 @@ pub enum Waiver {
     Verdict,
     /// Accept the loss of transactions that are known or possible to be lost.
     Loss,
+    /// Switch over although a prepared XA transaction exists on the primary. In the log from feature level 8 on.
+    PreparedXa,
 }
 
 /// A recovery that was given up before its point of no return, while what it did is undone.
@@ -150,6 +155,9 @@ pub struct Decision {
     pub siblings: Vec<Revoked>,
     /// Every member with the reason it was chosen or not.
     pub considered: Vec<Considered>,
+    /// What must be done besides the ordinary steps.
+    #[serde(default, skip_serializing_if = "SpecialCases::is_empty")]
+    pub special: SpecialCases,
 }
 
 /// One step as it ended, for the reader.

@@ -139,7 +139,7 @@ fn missing(facts: &ServerFacts, channel: &Channel, until: &GtidSet) -> String {
 }
 
 /// A wait on the server's side that ends by itself. Seconds may have a fraction in both functions.
-fn wait_for(goal: &GtidSet, slice: Duration) -> String {
+pub(super) fn wait_for(goal: &GtidSet, slice: Duration) -> String {
     let seconds = slice.as_secs_f64();
     match goal {
         GtidSet::MySql(set) => {

@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use super::{
-    apply,
+    apply, delay,
     receiver::{self, channel},
     sessions,
 };
 use crate::{
-    core::{plan::applied::is_applied, step::StepEnd},
+    core::{
+        plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
+        step::StepEnd,
+    },
     executor::batch::{Run, done},
     model::{facts::Receiver, gtid::GtidSet, server::Flavor},
-    session::literal,
 };
 
 /// Interval between two reads of threads that are starting.
@@ -19,7 +21,13 @@ const LOOK_AFTER: Duration = Duration::from_millis(20);
 
 /// Starts both threads and sees them run.
 pub(super) async fn start(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    sessions::alone(run).await?;
+    let before = sessions::alone(run).await?;
+    if let Some(found) = channel(&before, name)
+        && has_delayed_relay_log(&before, found)
+        && start_would_lose(run.flavor(), &before, found)
+    {
+        delay::check_can_resend(run, &found.source, &before, found).await?;
+    }
     let mut facts = run.change_all(&[run.words()?.verb("START", "", name)]).await?;
     loop {
         let Some(found) = channel(&facts, name) else { return Err(run.refuse("there is no such channel")) };
@@ -38,11 +46,13 @@ pub(super) async fn start(run: &mut Run<'_>, name: &str) -> Result<StepEnd, Step
     }
 }
 
-/// Stops both threads. MariaDB would delete at the next start what was received and not applied: that is applied first.
+/// Stops both threads. MariaDB would delete at the next start what was received and not applied: that is applied first. A
+/// delayed replica receives it again instead.
 pub(super) async fn stop(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let facts = sessions::alone(run).await?;
     let Some(found) = channel(&facts, name) else { return Err(run.refuse("there is no such channel")) };
-    if run.flavor() == Flavor::MariaDb && found.applier_running && !is_applied(&facts, found) {
+    let would_lose = run.flavor() == Flavor::MariaDb && found.applier_running && !is_applied(&facts, found);
+    if would_lose && !has_delayed_relay_log(&facts, found) {
         receiver::stop(run, name).await?;
         apply::drain(run, name, &GtidSet::empty(run.flavor())).await?;
     }
@@ -64,15 +74,14 @@ pub(super) async fn unpair(run: &mut Run<'_>, name: &str) -> Result<StepEnd, Ste
 pub(super) async fn delay(run: &mut Run<'_>, name: &str, seconds: u64) -> Result<StepEnd, StepEnd> {
     let facts = sessions::alone(run).await?;
     let Some(found) = channel(&facts, name) else { return Err(run.refuse("there is no such channel")) };
-    let (words, version) = (run.words()?, run.profile()?.version);
-    let channel = literal(name);
-    let change = match run.flavor() {
-        Flavor::MySql if version.at_least((8, 0, 23)) => {
-            format!("CHANGE REPLICATION SOURCE TO SOURCE_DELAY={seconds} FOR CHANNEL {channel}")
-        }
-        Flavor::MySql => format!("CHANGE MASTER TO MASTER_DELAY={seconds} FOR CHANNEL {channel}"),
-        Flavor::MariaDb => format!("CHANGE MASTER {channel} TO MASTER_DELAY={seconds}"),
-    };
+    // MySQL keeps the relay log over the change only while the receiver runs.
+    let is_stopped_on_mysql = run.flavor() == Flavor::MySql && found.receiver == Receiver::Stopped;
+    if has_delayed_relay_log(&facts, found)
+        || is_stopped_on_mysql && found.by_gtid && !is_applied(&facts, found)
+    {
+        delay::check_can_resend(run, &found.source, &facts, found).await?;
+    }
+    let (words, change) = (run.words()?, delay::set_delay(run, name, seconds)?);
     // MariaDB changes only what stands still.
     let thread = if run.flavor() == Flavor::MySql { "SQL_THREAD" } else { "" };
     let ran = found.applier_running;

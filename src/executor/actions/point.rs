@@ -1,18 +1,18 @@
 //! Pointing a server at a source.
 
-mod change;
+pub(super) mod change;
 
 use std::time::Duration;
 
 use self::change::Given;
 use super::{
-    apply,
+    apply, delay,
     receiver::{Words, channel},
     sessions,
 };
 use crate::{
     core::{
-        plan::applied::{is_applied, start_would_lose},
+        plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
         step::{SourceOptions, StepEnd},
     },
     executor::batch::{Run, done},
@@ -57,7 +57,24 @@ pub(super) async fn point(
         return Err(run.refuse(why));
     }
     facts = make_read_only(run, facts).await?;
-    facts = settle_relay_log(run, &words, name, facts).await?;
+    match channel(&facts, name).filter(|found| has_delayed_relay_log(&facts, found)) {
+        Some(found) if found.source == options.source && found.applier_running => {
+            // Restarting only the receiver keeps the relay log, also where the source is dead.
+            let mut statements = vec![words.verb("STOP", "IO_THREAD", name)];
+            statements.extend(semi_sync_replica(&profile, semi_sync));
+            statements.push(words.verb("START", "IO_THREAD", name));
+            facts = run.change_all(&statements).await?;
+            return Ok(done(if wait { wait_connected(run, name, facts, &mut given).await? } else { facts }));
+        }
+        Some(found) => {
+            delay::check_can_resend(run, &options.source, &facts, found).await?;
+            run.note(format!(
+                "it keeps its delay of {} s, and receives again what is not due yet",
+                found.delay_s
+            ));
+        }
+        None => facts = settle_relay_log(run, &words, name, facts).await?,
+    }
 
     let before = channel(&facts, name);
     // A running applier keeps its relay log over CHANGE (MySQL 8.4 manual, 15.4.2.2); SOURCE_AUTO_POSITION may be
@@ -164,7 +181,10 @@ pub(super) async fn renew_account(
     if !before.applier_running && !is_applied(&facts, &before) {
         return Err(run.refuse("its applier stands before relay log, which the change would delete"));
     }
-    settle_relay_log(run, &words, name, facts).await?;
+    match has_delayed_relay_log(&facts, &before) {
+        true => delay::check_can_resend(run, &options.source, &facts, &before).await?,
+        false => drop(settle_relay_log(run, &words, name, facts).await?),
+    }
     // MariaDB changes only what stands still.
     let thread = if run.flavor() == Flavor::MySql { "IO_THREAD" } else { "" };
     // A receiver that gave up on the old account is wanted to run.

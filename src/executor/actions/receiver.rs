@@ -41,6 +41,15 @@ impl Words {
         }
     }
 
+    /// Returns the statement that shows the channel's status.
+    pub(super) fn status(&self, channel: &str) -> String {
+        let (noun, name) = (self.noun, literal(channel));
+        match self.flavor {
+            Flavor::MySql => format!("SHOW {noun} STATUS FOR CHANNEL {name}"),
+            Flavor::MariaDb => format!("SHOW SLAVE {name} STATUS"),
+        }
+    }
+
     /// Throws the relay log away; the source stays.
     pub(super) fn reset(&self, channel: &str) -> String {
         let (noun, name) = (self.noun, literal(channel));

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::events;
 use crate::{
-    core::step::{Blocker, PREPARED_XA, StepEnd, StepReport},
+    core::step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS},
     executor::batch::{Run, Stopped},
     mistake::{Mistake, planted},
     model::{facts::ServerFacts, server::Flavor},
@@ -175,7 +175,7 @@ fn xa_in_words(count: usize, names: &[String]) -> Option<String> {
     };
     (count > 0).then(|| {
         format!(
-            "{count} prepared XA transaction{} ({which}): XA COMMIT passes read-only, no fence holds it; their coordinator \
+            "{count} {PREPARED_XA} transaction{} ({which}): XA COMMIT passes read-only, no fence holds it; their coordinator \
              must end them on the primary alone",
             if count == 1 { "" } else { "s" }
         )
@@ -313,14 +313,15 @@ pub(super) async fn list_blockers(run: &mut Run<'_>, older_than_ms: u64) -> Resu
         Some(answer) => prepared_xa(run, answer).await,
         None => None,
     };
-    let past_any_fence = prepared.into_iter().chain(events::beyond_reach(run).await?);
-    blockers.extend(past_any_fence.map(|statement| Blocker {
+    let past_any_fence = [(PREPARED_XA, prepared), (UNSEEN_EVENTS, events::beyond_reach(run).await?)];
+    let found = past_any_fence.into_iter().filter_map(|(kind, statement)| Some((kind, statement?)));
+    blockers.extend(found.map(|(kind, statement)| Blocker {
         id: 0,
         user: String::new(),
         host: String::new(),
         for_ms: 0,
         statement,
-        kind: PREPARED_XA.to_owned(),
+        kind: kind.to_owned(),
     }));
     Ok(StepEnd::Done(StepReport { blockers, ..StepReport::default() }))
 }

@@ -12,7 +12,7 @@ use crate::{
         plan::{choose::Sets, preview, revoked},
         refusal::Refusal,
         replicated::{Kind, State, recovery::Waiver},
-        step::{Action, Blocker, PREPARED_XA, Step, StepEnd},
+        step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
         structure::{Cluster, Member},
     },
     executor::Permit,
@@ -65,9 +65,15 @@ impl NodeBackend {
             }
         }
         let mut warnings = Vec::new();
-        let (prepared, blockers): (Vec<Blocker>, Vec<Blocker>) =
-            found.into_iter().partition(|b| b.kind == PREPARED_XA);
-        warnings.extend(prepared.into_iter().map(|prepared| prepared.statement));
+        let (past_any_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
+            found.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
+        let refuses_xa = wish.kind == Kind::Switchover && !wish.waived.contains(&Waiver::PreparedXa);
+        for Blocker { kind, statement, .. } in past_any_fence {
+            match refuses_xa && kind == PREPARED_XA {
+                true => refused_by.push(Refusal::PreparedXa { transactions: statement }),
+                false => warnings.push(statement),
+            }
+        }
         if wish.kind == Kind::Switchover && !wish.kill_writers && !blockers.is_empty() {
             refused_by.push(Refusal::LongStatement { sessions: sessions(&blockers) });
         }
@@ -171,7 +177,9 @@ impl NodeBackend {
     async fn blockers(&self, cluster: &Cluster, wish: &RoleChange) -> Vec<Blocker> {
         let Some(primary) = cluster.primary_member() else { return Vec::new() };
         let (older_than_ms, within) = match wish.kind == Kind::Switchover && !wish.kill_writers {
-            true => (self.raft.read(|state| state.policy.switchover_long_statement_ms), BLOCKERS),
+            true => {
+                (self.raft.read(|state| state.policy_of(&cluster.id).switchover_long_statement_ms), BLOCKERS)
+            }
             false => (i64::MAX as u64, READ_NOW),
         };
         let step = Step::new(primary.target(), Action::ListBlockers { older_than_ms });

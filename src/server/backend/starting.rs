@@ -9,7 +9,7 @@ use crate::{
         analysis::Class,
         plan::revoked,
         refusal::{GENERATION, Refusal},
-        replicated::{Kind, command::StartRecovery},
+        replicated::{Kind, command::StartRecovery, recovery::Waiver, state::DESIRED_STATE_LEVEL},
     },
     server::leader::{Message, StartError, start},
 };
@@ -50,6 +50,11 @@ impl NodeBackend {
             Kind::Switchover => Vec::new(),
             _ => self.leader.evidence(&wish.cluster).await,
         };
+        let mut waived = wish.waived.clone();
+        if self.raft.read(|state| state.feature_level) < DESIRED_STATE_LEVEL {
+            // Nodes of the previous release could not read it.
+            waived.retain(|waiver| *waiver != Waiver::PreparedXa);
+        }
         let start = StartRecovery {
             kind: wish.kind,
             cluster: wish.cluster.clone(),
@@ -61,7 +66,7 @@ impl NodeBackend {
             revoked: revoked::by_verdicts(&cluster, &evidence),
             evidence,
             semi_sync: start::semi_sync(&cluster),
-            waived: wish.waived.clone(),
+            waived,
             to: wish.to.clone(),
             kill_writers: wish.kill_writers,
         };

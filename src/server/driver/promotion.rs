@@ -86,7 +86,7 @@ struct Driver {
 
 impl Driver {
     async fn run(mut self, recovery: Recovery, resumed: bool, mut inbox: mpsc::Receiver<Event>) {
-        let policy = self.tools.read(|state| state.policy.clone());
+        let policy = self.tools.read(|state| state.policy_of(&recovery.cluster).clone());
         let mut machine = Machine::new(recovery, policy, self.tools.now_ms());
         let mut event = Event::Begin { resumed };
         let node = self.tools.node_id();
@@ -328,6 +328,7 @@ fn pause_name(action: &Action, stage: Stage) -> &'static str {
         Action::StopReceiver { .. } => "revoke",
         Action::Fence | Action::MakeReadOnly { .. } => "fence",
         Action::Drain { .. } => "drain",
+        Action::ApplyRelayLog { .. } => "catch-up",
         Action::EnableSemiSyncSource { .. } => "ackers",
         Action::Detach { .. } => "detach",
         Action::MakeWritable { .. } => "writable",

@@ -40,10 +40,11 @@ export const operations = {
     fields: [
       successor(cluster),
       { name: 'kill_writers', label: 'End client sessions that would hold it up', kind: 'check' },
+      { name: 'prepared_xa', label: 'Although a prepared XA transaction exists', kind: 'check' },
     ],
     values: { to: wish, kill_writers },
     call: ['Recovery', 'Switchover'],
-    body: ({ to, kill_writers }) => ({ cluster, to, kill_writers }),
+    body: ({ to, kill_writers, prepared_xa }) => ({ cluster, to, kill_writers, ...(prepared_xa && { waive: ['WAIVER_PREPARED_XA'] }) }),
     after: answer => to('recovery', answer.recovery.id),
   }),
 

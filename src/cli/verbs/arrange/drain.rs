@@ -120,6 +120,13 @@ async fn drained(
     let primary = servers.iter().find(is_primary).cloned();
     let name = cluster_name(&cluster.alias, &cluster.cluster).to_owned();
     let mut moved = Moved { cluster: name, servers, primary, switched: None, operation: None };
+    if moved.primary.is_some()
+        && let Err(error) = arranged(session, out, Wish::Drain(named(&moved)), "check", true).await
+        && error.reason == "TOO_FEW_ACKERS"
+    {
+        // Otherwise the drain would be refused only after the switchover.
+        return Err(error);
+    }
     if work.dry_run {
         if moved.primary.is_none() {
             moved.operation = Some(arranged(session, out, Wish::Drain(named(&moved)), "move", true).await?);

@@ -64,14 +64,17 @@ impl Machine {
     /// At the candidate; one that is on its way there is left to that.
     pub(super) fn point_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let (decision, mut effects) = (self.decided(), Vec::new());
-        for acker in decision.ackers {
+        for acker in decision.ackers.clone() {
             let mut running = self.running.values();
             if running.any(|r| r.purpose == Purpose::Acker && r.step.target.server == acker.target.server) {
                 continue;
             }
             self.touched.insert(acker.target.server.clone());
             let action = self.point_at(&decision.candidate, &acker.channel, Some(true), None);
-            effects.push(self.run(Purpose::Acker, acker.target, action, self.in_pause(POINT_MS, context)));
+            let actions =
+                decision.preparations(&acker.target.server, &acker.channel).into_iter().chain([action]);
+            let actions = actions.map(|action| (action, self.in_pause(POINT_MS, context))).collect();
+            effects.push(self.run_each(Purpose::Acker, acker.target, actions));
         }
         effects
     }

@@ -94,7 +94,15 @@ impl Machine {
         }
         let record = self.record_news(&running, &end, began_ms, context);
         let server = running.step.target.server.clone();
-        self.sets.hear_of_opening(&server, &end);
+        // Whether a replica had to skip anything shows when it is pointed.
+        let goes_on = end.is_done() || matches!(running.step.action, Action::SkipPurged { .. });
+        if goes_on && !running.then.is_empty() {
+            let next = self.run_each(running.purpose, running.step.target, running.then);
+            return [next].into_iter().chain(record).collect();
+        }
+        if running.purpose != Purpose::CatchUp {
+            self.sets.hear_of_opening(&server, &end);
+        }
         let mut effects = match running.purpose {
             Purpose::Clear => self.clear_ended(&server, &end, context),
             Purpose::Revoke | Purpose::Read => {
@@ -109,6 +117,7 @@ impl Machine {
             Purpose::Fence => self.switchover_fence_ended(&running.step, end, context),
             Purpose::KillWriters => self.retry_fence(context),
             Purpose::Drain => self.drain_ended(end, context),
+            Purpose::CatchUp => self.catch_up_ended(&running.step, &end, context),
             Purpose::Acker | Purpose::SemiSyncSource => {
                 self.acker_ended(running.purpose, &running.step.target, end, context)
             }
@@ -132,7 +141,12 @@ impl Machine {
         began_ms: u64,
         context: &Context<'_>,
     ) -> Option<Effect> {
-        let waiting = self.stage == Stage::Drain && matches!(running.purpose, Purpose::Drain | Purpose::Read);
+        if running.purpose == Purpose::CatchUp && running.step.action == Action::ReadFacts && end.is_done() {
+            // It only shows that the donor still answers, between two waits for the candidate.
+            return None;
+        }
+        let repeats = matches!(running.purpose, Purpose::Drain | Purpose::Read | Purpose::CatchUp);
+        let waiting = self.stage == Stage::Drain && repeats;
         let said = waiting.then(|| format!("{} {end}", running.step));
         let is_news = said.is_none() || said != self.said;
         self.said = said.or(self.said.take());

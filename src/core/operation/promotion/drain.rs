@@ -6,7 +6,9 @@
 
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Machine, Purpose, Stage, stages::QUICK_MS},
+        operation::promotion::{
+            Context, Effect, Machine, Purpose, Stage, catch_up::Progress, stages::QUICK_MS,
+        },
         plan::next,
         replicated::{Change, recovery::PassedOver},
         step::{Action, StepEnd},
@@ -27,11 +29,15 @@ impl Machine {
         vec![self.drain_step(context)]
     }
 
-    fn drain_step(&mut self, context: &Context<'_>) -> Effect {
+    pub(super) fn drain_step(&mut self, context: &Context<'_>) -> Effect {
         self.drain_again_ms = None;
         let decision = self.decided();
         let deadline = self.in_pause(self.policy.drain_deadline_ms, context);
-        let action = Action::Drain { channel: decision.channel.clone(), until: decision.must_hold.clone() };
+        let until = match self.pending_catch_up() {
+            Some(_) => decision.held_without_catch_up(),
+            None => decision.must_hold.clone(),
+        };
+        let action = Action::Drain { channel: decision.channel.clone(), until };
         self.run(Purpose::Drain, decision.candidate, action, deadline)
     }
 
@@ -42,9 +48,14 @@ impl Machine {
         let candidate = self.decided().candidate;
         let held_off = self.sets.held_off.get(&candidate.server).cloned();
         if end.is_done() {
-            return match held_off {
-                None => self.start_ackers(context),
-                Some(why) => self.wait_for_lock(&why, context),
+            // A predecessor may have finished the catch-up.
+            let holds_all =
+                || end.facts().is_some_and(|facts| facts.executed.contains(&self.decided().must_hold));
+            let catch_up = self.pending_catch_up().filter(|_| !holds_all());
+            return match (held_off, catch_up) {
+                (None, None) => self.start_ackers(context),
+                (None, Some(catch_up)) => self.start_catch_up(&catch_up),
+                (Some(why), _) => self.wait_for_lock(&why, context),
             };
         }
         let waited = context.now_ms.saturating_sub(self.since_ms);
@@ -132,9 +143,11 @@ impl Machine {
     /// It is committed.
     pub(super) fn drain_next(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let Some((next, why)) = self.next.take() else { return Vec::new() };
-        let server = self.decided().candidate.server;
-        self.recovery.passed_over.push(PassedOver { server, why });
-        self.decision = Some(next);
+        let before = self.decided();
+        if !next.abandons_catch_up_of(&before) {
+            self.recovery.passed_over.push(PassedOver { server: before.candidate.server, why });
+        }
+        (self.decision, self.catch_up) = (Some(next), Progress::NotBegun);
         vec![self.drain_step(context)]
     }
 }

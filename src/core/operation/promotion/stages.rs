@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use crate::{
     core::{
         operation::promotion::{Context, Effect, Machine, Purpose, Stage},
-        plan::choose::{self, second_tier},
+        plan::choose::{self, ahead, second_tier},
         replicated::{
             Change,
-            recovery::{Decision, Ending, Kind, Revoked},
+            recovery::{Decision, Ending, Kind, Revoked, Waiver},
+            state::DESIRED_STATE_LEVEL,
         },
-        step::{Action, SourceOptions, Step, StepEnd},
+        step::{Action, PREPARED_XA, SourceOptions, Step, StepEnd},
         structure::Target,
     },
     mistake::{Mistake, planted},
@@ -232,6 +233,12 @@ impl Machine {
                 let Some(facts) = report.facts else {
                     return self.start_undo("the old primary's set could not be read".into(), context);
                 };
+                // Below that level the waiver is not in the log, and only the check before the start counts.
+                let is_waived = self.recovery.waived.contains(&Waiver::PreparedXa)
+                    || context.state.feature_level < DESIRED_STATE_LEVEL;
+                if report.note.contains(PREPARED_XA) && !is_waived {
+                    return self.start_undo(format!("the primary has {}", report.note), context);
+                }
                 self.sets.old_primary = Some(facts.executed.clone());
                 self.maybe_decide(context)
             }
@@ -285,7 +292,7 @@ impl Machine {
         let holds = self.sets.facts.get(&candidate.server).is_some_and(|facts| {
             let detached = facts.channels.is_empty();
             let held = if detached { facts.executed.clone() } else { facts.in_hand() };
-            held.contains(&decision.must_hold)
+            held.contains(&decision.held_without_catch_up())
                 || self.is_switchover()
                 || !detached && self.is_fed(&candidate.server, context)
         });
@@ -311,12 +318,19 @@ impl Machine {
         let done: BTreeSet<ServerId> = self.repointed.clone();
         let mut effects = Vec::new();
         for sibling in decision.siblings.iter().filter(|s| !done.contains(&s.target.server)) {
-            if self.recovery.semi_sync.is_some() && self.was_source(&sibling.target.server) {
-                let action = Action::DisableSemiSyncSource;
-                effects.push(self.run(Purpose::Repoint, sibling.target.clone(), action, QUICK_MS));
-                continue;
+            // A replica that this process has not read may be ahead of the new primary.
+            let is_unread = !self.is_switchover()
+                && context.state.feature_level >= DESIRED_STATE_LEVEL
+                && !self.sets.facts.contains_key(&sibling.target.server);
+            match is_unread {
+                true => effects.push(self.run(
+                    Purpose::Repoint,
+                    sibling.target.clone(),
+                    Action::ReadFacts,
+                    QUICK_MS,
+                )),
+                false => effects.extend(self.repoint_unless_ahead(&decision, sibling)),
             }
-            effects.push(self.repoint_step(&decision, sibling));
         }
         if !self.forgotten {
             let action =
@@ -327,6 +341,25 @@ impl Machine {
             return self.finish_succeeded(context);
         }
         effects
+    }
+
+    /// Starts to re-point a replica. One that is ahead of the new primary is left behind instead: the rejoin task that it then
+    /// gets compares it with the primary and quarantines it.
+    fn repoint_unless_ahead(&mut self, decision: &Decision, sibling: &Revoked) -> Option<Effect> {
+        let server = &sibling.target.server;
+        let facts = self.sets.facts.get(server).filter(|_| !self.is_switchover());
+        if let Some(ahead) = facts.and_then(|facts| ahead::by(&self.recovery.old_primary, decision, facts)) {
+            self.left_behind.insert(server.clone(), format!("it holds {ahead}, which the new primary lacks"));
+            let seconds = decision.special.delay_to_restore(server)?;
+            let restore = Action::RestoreDelay { channel: sibling.channel.clone(), seconds };
+            return Some(self.run(Purpose::Repoint, sibling.target.clone(), restore, QUICK_MS));
+        }
+        Some(match self.recovery.semi_sync.is_some() && self.was_source(server) {
+            true => {
+                self.run(Purpose::Repoint, sibling.target.clone(), Action::DisableSemiSyncSource, QUICK_MS)
+            }
+            false => self.repoint_step(decision, sibling),
+        })
     }
 
     /// The new primary's channel from the old one stands, and was not forgotten where a backup's lock held that off.
@@ -355,7 +388,12 @@ impl Machine {
         let position = old.then(|| decision.must_hold.position().to_string());
         let channel = if old { String::new() } else { sibling.channel.clone() };
         let action = self.point_at(&decision.candidate, &channel, acker.then_some(true), position);
-        self.run(Purpose::Repoint, sibling.target.clone(), action, POINT_MS)
+        let actions = decision.preparations(&sibling.target.server, &channel).into_iter().chain([action]);
+        self.run_each(
+            Purpose::Repoint,
+            sibling.target.clone(),
+            actions.map(|action| (action, POINT_MS)).collect(),
+        )
     }
 
     pub(super) fn repoint_ended(
@@ -367,12 +405,17 @@ impl Machine {
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
         let decision = self.decided();
+        let sibling = decision.siblings.iter().find(|s| &s.target.server == server);
         match (action, end) {
             (Action::DisableSemiSyncSource, _) => {
-                if let Some(sibling) = decision.siblings.iter().find(|s| &s.target.server == server) {
-                    effects.push(self.repoint_step(&decision, sibling));
-                }
+                effects.extend(sibling.map(|sibling| self.repoint_step(&decision, sibling)));
             }
+            (Action::ReadFacts, StepEnd::Done(report)) => {
+                self.sets.facts.extend(report.facts.map(|facts| (server.clone(), *facts)));
+                effects.extend(sibling.and_then(|sibling| self.repoint_unless_ahead(&decision, sibling)));
+            }
+            // Only for a replica that is ahead is this the last step. It stays left behind.
+            (Action::RestoreDelay { .. }, StepEnd::Done(_)) => {}
             (_, StepEnd::Done(_)) => {
                 self.repointed.insert(server.clone());
                 self.left_behind.remove(server);
@@ -390,6 +433,12 @@ impl Machine {
         let mut reason = format!("{} is the primary", decision.candidate.address);
         if !decision.lost.is_empty() {
             reason += &format!("; known lost: {}", decision.lost);
+        }
+        if let Some(catch_up) = decision.catch_up() {
+            reason += &format!("; it caught up from {}", catch_up.donor.address);
+            if catch_up.restore_delay_s.is_some_and(|delay_s| delay_s > 0) {
+                reason += ", which applied its relay log ahead of its delay";
+            }
         }
         if decision.unprotected.is_some() {
             reason += "; unprotected: semi-sync is off";

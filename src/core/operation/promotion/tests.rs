@@ -1,5 +1,6 @@
 //! Barriers and resumption, driven event by event against a small world that answers every effect.
 
+mod catch_up;
 mod drain;
 mod dry_run;
 mod fences;
@@ -413,6 +414,7 @@ fn what_an_acker_had_passed_was_not_received_since() {
         ackers: vec![],
         siblings: vec![],
         considered: vec![],
+        special: Default::default(),
     };
     let recovery = Recovery { decision: Some(decision), ..samples::recovery(Flavor::MariaDb) };
     let mut machine = Machine::new(recovery, Policy::default(), 0);

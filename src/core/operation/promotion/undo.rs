@@ -51,6 +51,7 @@ impl Machine {
             let forgotten = !seen && planted(Mistake::UndoForgetsUnknownStops);
             if self.touched.contains(&revoked.target.server) && !forgotten {
                 let action = self.source_side_before(&revoked.target.server);
+                let action = action.or_else(|| self.delay_before(&revoked));
                 let action = action.unwrap_or_else(|| self.undo_action(&revoked, context));
                 effects.push(self.run(Purpose::Undo, revoked.target, action, UNDO_STEP_MS));
             }
@@ -67,6 +68,12 @@ impl Machine {
         let facts = self.sets.facts.get(&decision.candidate.server).filter(|_| !self.resumed);
         let before = facts.map(|facts| facts.semi_sync.clone()).unwrap_or_default();
         (self.source_side_touched || self.resumed).then_some(Action::RestoreSemiSyncSource { before })
+    }
+
+    /// Returns the action that gives a donor its delay back.
+    fn delay_before(&self, revoked: &Revoked) -> Option<Action> {
+        let seconds = self.decision.as_ref()?.special.delay_to_restore(&revoked.target.server)?;
+        Some(Action::RestoreDelay { channel: revoked.channel.clone(), seconds })
     }
 
     // ---- The old primary, on which a fence may have landed or may yet land.
@@ -156,7 +163,9 @@ impl Machine {
             || (self.recovery.supersedes.is_some() && !stayed)
             || self.decision.as_ref().is_some_and(|d| {
                 let is = |server: &ServerId| server == &revoked.target.server;
-                is(&d.candidate.server) || d.ackers.iter().any(|a| is(&a.target.server))
+                is(&d.candidate.server)
+                    || d.ackers.iter().any(|a| is(&a.target.server))
+                    || d.special.catch_ups.iter().any(|catch_up| is(&catch_up.recipient))
             });
         let channel = revoked.channel.clone();
         match moved {
@@ -192,7 +201,8 @@ impl Machine {
             let next_ms = Some(context.now_ms + UNDO_AGAIN_MS);
             self.unfinished.insert(server.clone(), Unfinished { step: step.clone(), end: said, next_ms });
         }
-        let restored = end.is_done() && matches!(step.action, Action::RestoreSemiSyncSource { .. });
+        let restored = end.is_done()
+            && matches!(step.action, Action::RestoreSemiSyncSource { .. } | Action::RestoreDelay { .. });
         let revoked = self.recovery.revoked.iter().find(|r| restored && &r.target.server == server).cloned();
         let mut effects = Vec::new();
         if let Some(revoked) = revoked {

@@ -6,7 +6,7 @@ use super::{Ended, Now, POINT_MS, STEP_MS, Sequence, Turn, facts};
 use crate::{
     core::{
         plan::rejoin::{self, Return},
-        replicated::{Change, State},
+        replicated::{Change, Decision, State},
         step::{Action, SourceOptions},
         structure::{
             Target,
@@ -103,12 +103,25 @@ impl Rejoin {
         let recovery = state.recoveries.get(&self.order.recovery);
         let left_behind =
             recovery.is_none_or(|recovery| rejoin::missed_a_replica(recovery, &self.order.target));
-        match rejoin::compare(&self.order, left_behind, returned, primary) {
+        let mut primary = primary.clone();
+        if let Some(errant) =
+            self.promotion(state).and_then(|decision| decision.special.purged_errant.as_ref())
+        {
+            // The server skips them on its way back.
+            primary.purged = primary.purged.map(|purged| purged.subtract(errant));
+        }
+        match rejoin::compare(&self.order, left_behind, returned, &primary) {
             Return::Errant { errant, why } => self.set_aside(errant.to_string(), why),
             Return::Lost { why } | Return::Purged { why } => self.set_aside(String::new(), why),
             Return::Contained { .. } if self.stays() => self.join(VecDeque::new()),
             Return::Contained { gtid_slave_pos } => self.join(self.way_back(state, returned, gtid_slave_pos)),
         }
+    }
+
+    /// Returns the decision that made the present primary, if the order comes from that recovery.
+    fn promotion<'a>(&self, state: &'a State) -> Option<&'a Decision> {
+        let decision = state.recoveries.get(&self.order.recovery)?.decision.as_ref()?;
+        (decision.candidate.server == self.primary.server).then_some(decision)
     }
 
     fn way_back(&self, state: &State, returned: &ServerFacts, position: Option<String>) -> VecDeque<Turn> {
@@ -124,11 +137,14 @@ impl Rejoin {
             [channel] => channel.name.clone(),
             _ => String::new(),
         };
+        let preparations =
+            self.promotion(state).map(|decision| decision.preparations(&server.server, &channel));
+        turns.extend(preparations.into_iter().flatten().map(|action| Turn::run(server, action, POINT_MS)));
         // A replica's own position says more than its binlog, which may hold a `FLUSH` of its own.
         let was_replica = self.order.cause == Cause::LeftBehind && !returned.channels.is_empty();
         let options = SourceOptions {
             gtid_slave_pos: position.filter(|_| !was_replica),
-            ..SourceOptions::of(&self.primary.address, &state.policy)
+            ..SourceOptions::of(&self.primary.address, state.policy_of(&self.order.cluster))
         };
         let semi_sync_replica = (was_source && self.order.semi_sync).then_some(true);
         let point = Action::Point { channel, options, semi_sync_replica, wait: true };

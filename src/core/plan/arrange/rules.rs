@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     core::{
-        plan::applied::stop_would_strand,
+        plan::applied::{has_delayed_relay_log, is_applied, stop_would_strand},
         structure::{Cluster, MemberState},
     },
     model::{
@@ -133,6 +133,11 @@ pub fn may_leave(replica: &Seat<'_>) -> Result<(), String> {
         ([channel], _) if !channel.by_gtid => Err(format!(
             "{address} replicates by file and position, and would not find back; switch it to GTID first"
         )),
+        ([channel], _) if channel.delay_s > CATCH_UP_S && !is_applied(facts, channel) => Err(format!(
+            "{address} is delayed by {} s and must first apply all that it received; `quorate delay {address} 0s` lets it, and \
+             `quorate replica stop {address}` stops it where it is",
+            channel.delay_s
+        )),
         ([channel], _) => {
             stop_would_strand(facts, channel).map_or(Ok(()), |why| Err(format!("{address}: {why}")))
         }
@@ -230,7 +235,9 @@ fn stands_still(
 }
 
 fn holds_what_is_needed(below: &ServerFacts, above: &ServerFacts) -> Option<String> {
-    let gone = above.has_purged_for(&below.in_hand())?;
+    let receives_again = below.channels.iter().any(|channel| has_delayed_relay_log(below, channel));
+    let gone =
+        above.has_purged_for(&if receives_again { below.executed.clone() } else { below.in_hand() })?;
     Some(format!("it needs {gone}, which that one has purged from its binlogs"))
 }
 

@@ -67,7 +67,8 @@ fn address(cluster: &Cluster, server: &ServerId) -> String {
 }
 
 pub(super) fn check_loss(state: &State, recovery: &Recovery, lost: &GtidSet) -> Result<(), Refusal> {
-    let accepted = state.policy.allow_known_loss || recovery.waived.contains(&Waiver::Loss);
+    let accepted =
+        state.policy_of(&recovery.cluster).allow_known_loss || recovery.waived.contains(&Waiver::Loss);
     // A switchover loses nothing: the candidate waits for equality. Semi-sync: what was not received by the ackers was
     // not acknowledged; it is recorded, not refused.
     if lost.is_empty() || accepted || recovery.kind == Kind::Switchover || recovery.semi_sync.is_some() {
@@ -78,7 +79,7 @@ pub(super) fn check_loss(state: &State, recovery: &Recovery, lost: &GtidSet) -> 
 
 /// The best one is refused, not passed over: any other holds less.
 pub(super) fn check_lag(state: &State, recovery: &Recovery, best: &Candidate<'_>) -> Result<(), Refusal> {
-    let most = state.policy.failover_lag_max_s;
+    let most = state.policy_of(&recovery.cluster).failover_lag_max_s;
     let counts = most > 0 && recovery.kind != Kind::Switchover && !recovery.waived.contains(&Waiver::Loss);
     match best.lag_s.filter(|lag| counts && *lag > most) {
         None => Ok(()),

@@ -32,10 +32,9 @@ impl Against {
     fn of(state: &State, recovery: &Recovery, candidate: &Candidate<'_>, sets: &Sets) -> Self {
         let of_old = sets.unlogged.get(&recovery.old_primary.server);
         let unlogged = sets.unlogged.get(&candidate.member.server).filter(|own| of_old != Some(own));
-        let pause = state.downtimes.get(&candidate.member.server);
         Self {
             own: Some(errant_of(candidate, sets)).filter(|own| !own.is_empty()),
-            downtime: pause.map(|pause| format!("it is in downtime (by {}: {})", pause.by, pause.why)),
+            downtime: downtime(state, &candidate.member.server),
             unlogged: unlogged.map(|what| {
                 format!("its binary log leaves databases out ({what}): its replicas would lack them")
             }),
@@ -52,6 +51,11 @@ impl Against {
             + u8::from(self.own.is_some())
     }
 
+    /// Returns whether errant transactions are all that speaks against the server.
+    pub fn is_only_errant(&self) -> bool {
+        self.own.is_some() && self.downtime.is_none() && self.unlogged.is_none() && self.held_off.is_none()
+    }
+
     /// In a sentence.
     pub fn text(&self) -> Option<String> {
         let own = self.own.as_ref().map(|own| format!("it holds errant transactions: {own}"));
@@ -61,27 +65,34 @@ impl Against {
     }
 }
 
+/// Returns the sentence about a server's downtime, if it is in one.
+pub(super) fn downtime(state: &State, server: &ServerId) -> Option<String> {
+    state.downtimes.get(server).map(|pause| format!("it is in downtime (by {}: {})", pause.by, pause.why))
+}
+
+/// Finds out what speaks against each candidate.
+pub(super) fn assess(state: &State, recovery: &Recovery, candidates: &mut [Candidate<'_>], sets: &Sets) {
+    for candidate in candidates {
+        candidate.against = Against::of(state, recovery, candidate, sets);
+    }
+}
+
 /// Passes over those against whom something speaks, where another is left that holds as much of what was received. A switchover
 /// waits for equality: there any other is enough.
 pub(super) fn hold_back(
-    state: &State,
     recovery: &Recovery,
     candidates: &mut Vec<Candidate<'_>>,
-    sets: &Sets,
     considered: &mut Vec<Considered>,
 ) {
-    for candidate in candidates.iter_mut() {
-        candidate.against = Against::of(state, recovery, candidate, sets);
-    }
     let free: BTreeMap<ServerId, GtidSet> = candidates
         .iter()
         .filter(|c| c.against.weight() == 0)
-        .map(|c| (c.member.server.clone(), c.held.clone()))
+        .map(|c| (c.member.server.clone(), c.will_hold()))
         .collect();
     let is_needed = |candidate: &Candidate<'_>| {
         let shared = match &candidate.against.own {
-            Some(own) => candidate.held.subtract(own),
-            None => candidate.held.clone(),
+            Some(own) => candidate.will_hold().subtract(own),
+            None => candidate.will_hold(),
         };
         let as_much = |held: &GtidSet| recovery.kind == Kind::Switchover || held.contains(&shared);
         !free.values().any(as_much)

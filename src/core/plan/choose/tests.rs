@@ -1,5 +1,6 @@
 //! Every rule of the choice of a new primary: who is passed over and why, who comes first, what is refused.
 
+mod catch_up;
 mod second_tier;
 
 use super::*;
@@ -290,6 +291,9 @@ fn a_server_in_downtime_is_promoted_only_where_nobody_else_is_left() {
         case.recovery.to = Some(id(2));
         assert!(case.decide().is_err(), "{kind:?}: a wish does not end a downtime");
         case.recovery.to = None;
+        if kind == Kind::Switchover {
+            continue;
+        }
         (3..=4).for_each(|n| case.downtime(n));
         assert_eq!(case.chosen(), id(2), "{kind:?}");
         assert!(case.why(2).contains("as a last resort: it is in downtime"), "{}", case.why(2));
@@ -316,7 +320,12 @@ fn a_server_on_which_writes_would_wait_is_promoted_only_where_nobody_else_is_lef
         }
         case.sets.held_off.remove(&id(4));
         case.downtime(4);
-        assert_eq!(case.chosen(), id(4), "{kind:?}: in downtime it takes writes, under a lock it does not");
+        match kind {
+            Kind::Failover => {
+                assert_eq!(case.chosen(), id(4), "in downtime it takes writes, under a lock it does not")
+            }
+            _ => assert!(case.decide().is_err(), "the present primary will do"),
+        }
     }
 }
 

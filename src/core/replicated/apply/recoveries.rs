@@ -231,7 +231,7 @@ impl State {
     }
 
     /// Only before the point of no return, and only where nothing is given up by it; a server that was passed over once
-    /// is not chosen again.
+    /// is not chosen again. After a failed catch-up nobody is passed over, and the same candidate may be chosen.
     pub(super) fn next_candidate(
         &mut self,
         context: &mut Context<'_>,
@@ -246,16 +246,29 @@ impl State {
         let Some(before) = recovery.decision.clone() else { return Err(wrong(recovery, "decided")) };
         let again = |server: &ServerId| recovery.passed_over.iter().any(|p| &p.server == server);
         let chosen = &decision.candidate.server;
-        if chosen == &before.candidate.server || again(chosen) {
+        let donor_failed = decision.abandons_catch_up_of(&before);
+        if chosen == &before.candidate.server && !donor_failed || again(chosen) {
             return Err(Refusal::Invalid(format!("{} was passed over", decision.candidate.address)));
         }
-        decision.keeps(&before, recovery.semi_sync.is_some()).map_err(Refusal::Invalid)?;
+        let semi_sync = recovery.semi_sync.is_some();
+        match donor_failed {
+            false => decision.keeps(&before, semi_sync),
+            // What only the donor held may be lost now. The loss rules of the decision have accepted that.
+            true if semi_sync => decision
+                .keeps(&Decision { must_hold: before.held_without_catch_up(), ..before.clone() }, true),
+            true => Ok(()),
+        }
+        .map_err(Refusal::Invalid)?;
         let (cluster, old_primary) = (recovery.cluster.clone(), recovery.old_primary.server.clone());
         self.check_decision(&cluster, &old_primary, decision)?;
-        let passed = PassedOver { server: before.candidate.server.clone(), why: why.to_owned() };
-        self.owned_mut(context, id)?.passed_over.push(passed);
         let address = before.candidate.address.to_string();
-        let text = format!("{address} is passed over: {why}");
+        let text = if donor_failed {
+            format!("the candidate is chosen again: {why}")
+        } else {
+            let passed = PassedOver { server: before.candidate.server.clone(), why: why.to_owned() };
+            self.owned_mut(context, id)?.passed_over.push(passed);
+            format!("{address} is passed over: {why}")
+        };
         self.audit(context, EventKind::Decided, Some(&cluster), Some(address), Some(id), text);
         self.take_decision(context, id, decision)?;
         Ok(Done { id: Some(id), ..Done::default() })
@@ -280,7 +293,8 @@ impl State {
             format!("lost: {}", decision.lost)
         };
         let address = decision.candidate.address.to_string();
-        let text = format!("{address} is to be promoted; {loss}");
+        let catch_up = decision.catch_up().map(|catch_up| format!("; {catch_up}")).unwrap_or_default();
+        let text = format!("{address} is to be promoted; {loss}{catch_up}");
         self.audit(context, EventKind::Decided, Some(&cluster), Some(address.clone()), Some(id), text);
         if let Some(why) = &decision.unprotected {
             self.audit(context, EventKind::Alert, Some(&cluster), Some(address), Some(id), why.clone());
@@ -456,8 +470,8 @@ impl State {
 
     /// A completed one clears the count; one that did not complete delays the next attempt, twice as long each time.
     pub(super) fn settle_attempts(&mut self, ended: &Recovery) {
-        let (first, most, now) =
-            (self.policy.retry_backoff_ms, self.policy.retry_backoff_max_ms, self.log_time_ms);
+        let policy = self.policy_of(&ended.cluster);
+        let (first, most, now) = (policy.retry_backoff_ms, policy.retry_backoff_max_ms, self.log_time_ms);
         let Some(cluster) = self.clusters.get_mut(&ended.cluster) else { return };
         if ended.ending == Some(Ending::Succeeded) {
             cluster.failed_attempts = 0;
@@ -470,34 +484,35 @@ impl State {
     }
 
     fn block(&mut self, context: &mut Context<'_>, ended: &Recovery) {
-        if self.policy.block_for_ms == 0 {
+        let for_ms = self.policy_of(&ended.cluster).block_for_ms;
+        if for_ms == 0 {
             return;
         }
         let block = Block {
             recovery: ended.id,
             cluster: ended.cluster.clone(),
             class: ended.class,
-            until_ms: self.block_until_ms(),
+            until_ms: self.block_until_ms(for_ms),
             lifted: None,
         };
         self.blocks.insert(ended.id, block);
         let text = format!(
             "further automatic recoveries of class {} are blocked for {} s or until acknowledged",
             ended.class,
-            self.policy.block_for_ms / 1_000
+            for_ms / 1_000
         );
         self.audit(context, EventKind::Blocked, Some(&ended.cluster), None, Some(ended.id), text);
     }
 
     /// Until when a recovery that ends now blocks further ones; log time (P10).
-    fn block_until_ms(&self) -> u64 {
+    fn block_until_ms(&self, for_ms: u64) -> u64 {
         let now_ms = match planted(Mistake::BlockFromLocalClock) {
             true => mistake::local_clock_ms(),
             false => self.log_time_ms,
         };
         let for_ms = match planted(Mistake::BlockTooShort) {
-            true => self.policy.block_for_ms / 1_000,
-            false => self.policy.block_for_ms,
+            true => for_ms / 1_000,
+            false => for_ms,
         };
         now_ms.saturating_add(for_ms)
     }

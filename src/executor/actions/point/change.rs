@@ -193,11 +193,13 @@ fn is_new(profile: &Profile) -> bool {
     profile.flavor == Flavor::MySql && profile.version.at_least((8, 0, 23))
 }
 
-fn noun(profile: &Profile) -> &'static str {
+/// Returns the word for a source in the options of a channel.
+pub(in crate::executor::actions) fn noun(profile: &Profile) -> &'static str {
     if is_new(profile) { "SOURCE" } else { "MASTER" }
 }
 
-fn statement(profile: &Profile, name: &str, parts: &[String]) -> String {
+/// Returns the statement that changes a channel.
+pub(in crate::executor::actions) fn statement(profile: &Profile, name: &str, parts: &[String]) -> String {
     let (list, name) = (parts.join(", "), literal(name));
     match profile.flavor {
         Flavor::MySql if is_new(profile) => format!("CHANGE REPLICATION SOURCE TO {list} FOR CHANNEL {name}"),

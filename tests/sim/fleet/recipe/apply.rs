@@ -74,6 +74,26 @@ impl<W: Wire> Run<'_, W> {
         }
     }
 
+    /// `apply_relay_log` of `src/executor/actions/delay.rs`. No statement changes a simulated channel's delay.
+    pub(super) async fn apply_relay_log(&mut self, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
+        let facts = self.facts().await?;
+        if facts.executed.contains(until) {
+            return Ok(done(facts));
+        }
+        let Some(found) = channel(&facts, name) else { return Err(self.refuse("there is no such channel")) };
+        if let Some((code, text)) = found.applier_error.as_ref().filter(|_| !found.applier_running) {
+            return Err(self.refuse(format!("the applier stopped: {text} ({code})")));
+        }
+        if found.delay_s > 0 || start_would_lose(self.flavor(), &facts, found) {
+            return Err(self.refuse("keeping the relay log over a change of the channel is not simulated"));
+        }
+        if !found.applier_running {
+            self.change_all(&[Statement::Start(name.to_owned(), Thread::Applier)]).await?;
+        }
+        let wait_ms = (2 * SLICE_MS).min(self.wire.left_ms() / 2);
+        Ok(done(self.look(&[Statement::WaitForGtids(until.position(), wait_ms)]).await?))
+    }
+
     /// Starts a stopped applier and waits until it has applied `received`, or has stopped again.
     pub(super) async fn start_applier(
         &mut self,

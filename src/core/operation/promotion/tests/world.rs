@@ -259,6 +259,23 @@ impl World {
             facts.executed = facts.in_hand();
             self.facts.insert(server.clone(), facts.clone());
         }
+        match &step.action {
+            Action::ApplyRelayLog { until, .. } if !facts.executed.contains(until) => {
+                (facts.executed, facts.channels[0].delay_s) = (facts.in_hand(), 0);
+                self.facts.insert(server.clone(), facts.clone());
+            }
+            Action::RestoreDelay { seconds, .. } => {
+                facts.channels[0].delay_s = *seconds;
+                self.facts.insert(server.clone(), facts.clone());
+            }
+            // A candidate that is pointed at its donor receives what that has executed.
+            Action::Point { options, .. } if self.machine.stage() == Stage::Drain => {
+                let donor = (1..=4).find(|n| samples::address(*n) == options.source).unwrap();
+                facts.channels[0].received.merge(&self.facts[&id(donor)].executed);
+                self.facts.insert(server.clone(), facts.clone());
+            }
+            _ => {}
+        }
         if let Action::Detach { .. } = step.action {
             facts.channels.clear();
             self.facts.insert(server.clone(), facts.clone());

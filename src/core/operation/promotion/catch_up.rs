@@ -1,0 +1,279 @@
+//! The catch-up, a part of the stage `Drain`: the candidate has applied its own relay log and fetches the rest from a donor.
+//!
+//! ```text
+//! donor applies its relay log ─► [donor gets its delay back] ─► [candidate skips the donor's errant transactions]
+//!   ─► candidate replicates from the donor ─► candidate applies ─► candidate's receiver is stopped
+//! ```
+//! Every step may be repeated, so the next leader starts from the first one. If a step fails, the catch-up is abandoned and the
+//! decision is taken again without that donor. The usual rules then decide whether the loss is accepted.
+
+use crate::{
+    core::{
+        operation::promotion::{Context, Effect, Machine, Purpose, Stage, stages::QUICK_MS},
+        plan::choose,
+        replicated::{Change, recovery::CatchUp},
+        step::{Action, Chore, Coordinates, Step, StepEnd},
+        structure::Target,
+    },
+    model::{
+        facts::{Receiver, ServerFacts},
+        policy::DrainPolicy,
+    },
+};
+
+/// Timeout of a step that changes a channel. A donor that does not answer within it counts as frozen.
+const STEP_MS: u64 = 5_000;
+/// How long the candidate may receive nothing from a donor that answers.
+const NO_PROGRESS_MS: u64 = 10_000;
+
+/// How far the catch-up of the present decision has got in this process.
+#[derive(Debug, Clone, Default)]
+pub(super) enum Progress {
+    #[default]
+    NotBegun,
+    /// The donor and the candidate are being prepared.
+    Preparing,
+    /// The candidate replicates from the donor, and has stood at `read_position` since `since_ms`.
+    Fetching {
+        read_position: Option<Coordinates>,
+        since_ms: u64,
+    },
+    /// The candidate's receiver is being stopped.
+    Stopping {
+        failure: Option<Failure>,
+    },
+    /// The catch-up has failed, and the donor is read for the next decision.
+    Abandoning {
+        why: String,
+    },
+    Done,
+}
+
+/// The reason why a catch-up cannot go on.
+#[derive(Debug, Clone)]
+pub(super) struct Failure {
+    why: String,
+    /// The donor has not answered, so that asking it again would only cost time.
+    donor_is_silent: bool,
+}
+
+impl Failure {
+    fn new(why: String) -> Self {
+        Self { why, donor_is_silent: false }
+    }
+
+    fn of(step: &Step, end: &StepEnd, catch_up: &CatchUp) -> Self {
+        let donor_is_silent = step.target == catch_up.donor && matches!(end, StepEnd::Unknown { .. });
+        Self { why: format!("{step} {end}"), donor_is_silent }
+    }
+}
+
+impl Machine {
+    /// Returns the catch-up of the present decision, unless it is done.
+    pub(super) fn pending_catch_up(&self) -> Option<CatchUp> {
+        let catch_up = self.decision.as_ref()?.catch_up()?;
+        (!matches!(self.catch_up, Progress::Done)).then(|| catch_up.clone())
+    }
+
+    pub(super) fn start_catch_up(&mut self, catch_up: &CatchUp) -> Vec<Effect> {
+        self.catch_up = Progress::Preparing;
+        self.apply_on(catch_up.donor.clone(), catch_up.donor_channel.clone(), catch_up)
+    }
+
+    fn catch_up_step(&mut self, target: Target, action: Action) -> Vec<Effect> {
+        let deadline_ms = if action.changes() { STEP_MS } else { QUICK_MS };
+        vec![self.run(Purpose::CatchUp, target, action, deadline_ms)]
+    }
+
+    fn apply_on(&mut self, target: Target, channel: String, catch_up: &CatchUp) -> Vec<Effect> {
+        self.catch_up_step(target, Action::ApplyRelayLog { channel, until: catch_up.missing.clone() })
+    }
+
+    pub(super) fn catch_up_ended(
+        &mut self,
+        step: &Step,
+        end: &StepEnd,
+        context: &Context<'_>,
+    ) -> Vec<Effect> {
+        let Some(catch_up) = self.pending_catch_up().filter(|_| self.stage == Stage::Drain) else {
+            return Vec::new();
+        };
+        let decision = self.decided();
+        match (self.catch_up.clone(), end.facts()) {
+            (Progress::NotBegun | Progress::Done, _) => Vec::new(),
+            (Progress::Preparing, Some(facts)) => self.prepared(&step.action, facts, &catch_up, context),
+            (Progress::Preparing, None) => {
+                self.abandon(Failure::of(step, end, &catch_up), &catch_up, context)
+            }
+            (Progress::Fetching { .. }, Some(facts)) if step.target == decision.candidate => {
+                self.candidate_read(facts, &catch_up, context)
+            }
+            // The donor answers, although the candidate has received nothing new.
+            (Progress::Fetching { .. }, Some(_)) => {
+                self.apply_on(decision.candidate, decision.channel, &catch_up)
+            }
+            (Progress::Fetching { .. }, None) => self.stop_fetching(Some(Failure::of(step, end, &catch_up))),
+            (Progress::Stopping { failure }, Some(facts)) => {
+                self.fetching_stopped(facts, failure, &catch_up, context)
+            }
+            (Progress::Stopping { .. }, None) => {
+                let why = format!("{} failed while it caught up ({step} {end})", decision.candidate.address);
+                self.start_undo(why, context)
+            }
+            (Progress::Abandoning { why }, facts) => {
+                self.decide_without_donor(why, facts, &catch_up, context)
+            }
+        }
+    }
+
+    /// Runs the step that follows `done`, up to pointing the candidate at the donor.
+    fn prepared(
+        &mut self,
+        done: &Action,
+        facts: &ServerFacts,
+        catch_up: &CatchUp,
+        context: &Context<'_>,
+    ) -> Vec<Effect> {
+        let (decision, donor, channel) =
+            (self.decided(), catch_up.donor.clone(), catch_up.donor_channel.clone());
+        match (done, catch_up.restore_delay_s) {
+            (Action::ApplyRelayLog { .. }, _) if !facts.executed.contains(&catch_up.missing) => {
+                match self.overdue(&donor, context) {
+                    Some(failure) => self.abandon(failure, catch_up, context),
+                    None => self.apply_on(donor, channel, catch_up),
+                }
+            }
+            (Action::ApplyRelayLog { .. }, Some(seconds)) => {
+                self.catch_up_step(donor, Action::RestoreDelay { channel, seconds })
+            }
+            (Action::ApplyRelayLog { .. } | Action::RestoreDelay { .. }, _)
+                if !catch_up.skipped.is_empty() =>
+            {
+                let skip = Chore::CommitEmpty { set: catch_up.skipped.clone() };
+                self.catch_up_step(decision.candidate, Action::Tend(skip))
+            }
+            _ => {
+                self.catch_up = Progress::Fetching { read_position: None, since_ms: context.now_ms };
+                let point = self.point_at(&donor, &decision.channel, None, None);
+                self.catch_up_step(decision.candidate, point)
+            }
+        }
+    }
+
+    /// Handles a reading of the candidate while it replicates from the donor.
+    fn candidate_read(
+        &mut self,
+        facts: &ServerFacts,
+        catch_up: &CatchUp,
+        context: &Context<'_>,
+    ) -> Vec<Effect> {
+        let decision = self.decided();
+        if facts.executed.contains(&catch_up.missing) {
+            return self.stop_fetching(None);
+        }
+        if let Some(failure) = self.overdue(&decision.candidate, context) {
+            return self.stop_fetching(Some(failure));
+        }
+        if facts.in_hand().contains(&catch_up.missing.position()) {
+            return self.apply_on(decision.candidate, decision.channel, catch_up);
+        }
+        let channel = facts.channel(&decision.channel);
+        let Some(receiving) = channel.filter(|channel| channel.receiver != Receiver::Stopped) else {
+            let error = channel.and_then(|channel| channel.receiver_error.as_ref());
+            let error = error.map(|(number, text)| format!(": {text} ({number})")).unwrap_or_default();
+            let why = format!("the IO thread of {} stopped{error}", decision.candidate.address);
+            return self.stop_fetching(Some(Failure::new(why)));
+        };
+        let now = Some(receiving.read_position.clone());
+        match &self.catch_up {
+            Progress::Fetching { read_position, since_ms } if *read_position == now => {
+                if context.now_ms.saturating_sub(*since_ms) < NO_PROGRESS_MS {
+                    return self.catch_up_step(catch_up.donor.clone(), Action::ReadFacts);
+                }
+                let why = format!("{} received nothing for {NO_PROGRESS_MS} ms", decision.candidate.address);
+                self.stop_fetching(Some(Failure::new(why)))
+            }
+            _ => {
+                self.catch_up = Progress::Fetching { read_position: now, since_ms: context.now_ms };
+                self.apply_on(decision.candidate, decision.channel, catch_up)
+            }
+        }
+    }
+
+    /// Returns a failure once the policy for draining allows no more waiting for `applying`.
+    fn overdue(&self, applying: &Target, context: &Context<'_>) -> Option<Failure> {
+        let limit_ms = match self.policy.drain_policy {
+            DrainPolicy::Wait => self.policy.drain_max_ms,
+            _ => self.policy.drain_deadline_ms,
+        };
+        let is_overdue = context.now_ms.saturating_sub(self.since_ms) >= limit_ms;
+        is_overdue.then(|| {
+            Failure::new(format!("{} did not apply the transactions within {limit_ms} ms", applying.address))
+        })
+    }
+
+    /// Stops the candidate's receiver. The donor will replicate from the candidate, and the two must not form a loop.
+    fn stop_fetching(&mut self, failure: Option<Failure>) -> Vec<Effect> {
+        self.catch_up = Progress::Stopping { failure };
+        let decision = self.decided();
+        self.catch_up_step(decision.candidate, Action::StopReceiver { channel: decision.channel })
+    }
+
+    fn fetching_stopped(
+        &mut self,
+        facts: &ServerFacts,
+        failure: Option<Failure>,
+        catch_up: &CatchUp,
+        context: &Context<'_>,
+    ) -> Vec<Effect> {
+        let can_apply = facts.channels.iter().all(|channel| channel.applier_error.is_none());
+        let has_all = can_apply && facts.in_hand().contains(&catch_up.missing.position());
+        match failure.filter(|_| !has_all) {
+            None => {
+                self.catch_up = Progress::Done;
+                vec![self.drain_step(context)]
+            }
+            Some(failure) => {
+                self.sets.facts.insert(catch_up.recipient.clone(), facts.clone());
+                self.abandon(failure, catch_up, context)
+            }
+        }
+    }
+
+    /// Gives the catch-up up. A donor that still answers may be promoted itself, so it is read first.
+    fn abandon(&mut self, failure: Failure, catch_up: &CatchUp, context: &Context<'_>) -> Vec<Effect> {
+        if failure.donor_is_silent {
+            return self.decide_without_donor(failure.why, None, catch_up, context);
+        }
+        self.catch_up = Progress::Abandoning { why: failure.why };
+        self.catch_up_step(catch_up.donor.clone(), Action::ReadFacts)
+    }
+
+    fn decide_without_donor(
+        &mut self,
+        why: String,
+        donor_facts: Option<&ServerFacts>,
+        catch_up: &CatchUp,
+        context: &Context<'_>,
+    ) -> Vec<Effect> {
+        let donor = &catch_up.donor;
+        match donor_facts {
+            Some(facts) => self.sets.facts.insert(donor.server.clone(), facts.clone()),
+            None => self.sets.facts.remove(&donor.server),
+        };
+        let mut before = self.decided();
+        if let Some(last) = before.special.catch_ups.last_mut() {
+            last.abandoned = Some(why.clone());
+        }
+        self.recovery.decision = Some(before);
+        let why = format!("the catch-up from {} failed ({why})", donor.address);
+        match choose::decide(context.state, &self.recovery, &self.sets) {
+            Ok(decision) => {
+                self.next = Some((decision.clone(), why.clone()));
+                let (recovery, decision) = (self.recovery.id, Box::new(decision));
+                vec![Effect::Propose(Change::NextCandidate { recovery, why, decision })]
+            }
+            Err(refusal) => self.start_undo(format!("{why}: {refusal}"), context),
+        }
+    }
+}

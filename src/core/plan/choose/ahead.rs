@@ -1,0 +1,43 @@
+//! Replicas that hold transactions of the old primary which the new primary will lack.
+
+use super::Sets;
+use crate::{
+    core::{
+        replicated::recovery::{Decision, Recovery},
+        structure::Target,
+    },
+    model::{facts::ServerFacts, gtid::GtidSet},
+};
+
+/// Returns the transactions by which a replica is ahead of the candidate. A binlog server holds no data, and is never ahead.
+pub fn by(old_primary: &Target, decision: &Decision, facts: &ServerFacts) -> Option<GtidSet> {
+    let Decision { candidate, must_hold, lost, .. } = decision;
+    let in_hand = facts.in_hand();
+    let mut ahead = in_hand.written_by(&old_primary.identity);
+    ahead.merge(&in_hand.meet(lost));
+    ahead = ahead.subtract(must_hold).subtract(&ahead.written_by(&candidate.identity));
+    // A MariaDB candidate that was restored from a backup does not name what lies before its position.
+    let position = must_hold.subtract(&must_hold.written_by(&candidate.identity));
+    ahead = ahead.subtract(&ahead.passed_at(&position));
+    (!ahead.is_empty() && !facts.version.is_binlog_server()).then_some(ahead)
+}
+
+/// Lists in `decision` the replicas that are ahead of its candidate, and says so in the sentence about each.
+pub(super) fn name(recovery: &Recovery, sets: &Sets, decision: &mut Decision) {
+    if decision.lost.is_empty() {
+        return;
+    }
+    for sibling in decision.siblings.clone() {
+        let server = sibling.target.server;
+        let Some(ahead) =
+            sets.facts.get(&server).and_then(|facts| by(&recovery.old_primary, decision, facts))
+        else {
+            continue;
+        };
+        for considered in decision.considered.iter_mut().filter(|considered| considered.server == server) {
+            considered.why +=
+                &format!("; it holds {ahead}, which the new primary will lack, and is taken out of service");
+        }
+        decision.special.ahead.push(server);
+    }
+}

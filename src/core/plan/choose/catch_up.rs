@@ -1,0 +1,185 @@
+//! Finds, for each candidate that lacks transactions, the replica from which it can fetch them (the donor). A candidate with a
+//! donor counts as holding what it will fetch, so a server that should not be promoted need not be in order to save its data.
+
+use super::{Candidate, Sets, errant, passed_by, second_tier, union};
+use crate::{
+    core::{
+        plan::applied::start_would_lose,
+        replicated::{
+            recovery::{CatchUp, Kind, Recovery},
+            state::{DESIRED_STATE_LEVEL, State},
+        },
+        structure::{Cluster, Member, MemberState},
+    },
+    model::{
+        facts::{Channel, ServerFacts},
+        gtid::GtidSet,
+        server::{Flavor, ServerId},
+    },
+};
+
+/// A replica that was read after its receiver had stopped.
+struct Donor<'a> {
+    member: &'a Member,
+    facts: &'a ServerFacts,
+    channel: &'a Channel,
+    /// The cluster's transactions that it has executed or received.
+    holds: GtidSet,
+    /// The transactions that it wrote itself and the cluster lacks.
+    errant: GtidSet,
+}
+
+/// Sets `catch_up` and `unusable_donors` of each candidate that lacks a part of `held`.
+pub(super) fn assign(
+    state: &State,
+    cluster: &Cluster,
+    recovery: &Recovery,
+    sets: &Sets,
+    held: &GtidSet,
+    candidates: &mut [Candidate<'_>],
+) {
+    let is_ideal =
+        |c: &Candidate<'_>| c.against.weight() == 0 && c.suits_followers() && c.held.contains(held);
+    // In a switchover every replica still receives from the old primary.
+    if state.feature_level < DESIRED_STATE_LEVEL
+        || recovery.kind == Kind::Switchover
+        || recovery.to.is_none() && candidates.iter().any(is_ideal)
+    {
+        return;
+    }
+    let donors: Vec<Donor<'_>> =
+        cluster.members.values().filter_map(|member| donor(state, cluster, recovery, sets, member)).collect();
+    // Promoting such a server gives every replica the same data. As a donor it would keep its errant rows to itself.
+    let only_errant: Vec<ServerId> = candidates
+        .iter()
+        .filter(|c| c.against.is_only_errant() && c.suits_followers())
+        .map(|c| c.member.server.clone())
+        .collect();
+    for candidate in candidates {
+        if candidate.held.contains(held) || second_tier::is_fed(cluster, recovery, candidate.member) {
+            continue;
+        }
+        let server = &candidate.member.server;
+        let is_requested = recovery.to.as_ref() == Some(server);
+        let mut offers = Vec::new();
+        for donor in donors.iter().filter(|donor| donor.member.server != *server) {
+            if !is_requested && only_errant.contains(&donor.member.server) {
+                continue;
+            }
+            match offer(recovery, sets, donor, candidate) {
+                Ok(Some(catch_up)) => offers.push((donor, catch_up)),
+                Ok(None) => {}
+                Err(why) => candidate
+                    .unusable_donors
+                    .push(format!("it cannot catch up from {}, {why}", donor.member.address)),
+            }
+        }
+        let best = offers.into_iter().min_by_key(|(donor, catch_up)| {
+            let mut after = candidate.held.clone();
+            after.merge(&catch_up.missing);
+            (
+                after.lacks(held),
+                catch_up.restore_delay_s.is_some(),
+                !catch_up.skipped.is_empty(),
+                donor.facts.executed.lacks(&catch_up.missing),
+                donor.member.address.clone(),
+            )
+        });
+        candidate.catch_up = best.map(|(_, catch_up)| catch_up);
+    }
+}
+
+fn donor<'a>(
+    state: &State,
+    cluster: &Cluster,
+    recovery: &Recovery,
+    sets: &'a Sets,
+    member: &'a Member,
+) -> Option<Donor<'a>> {
+    let facts = sets.facts.get(&member.server)?;
+    let [channel] = &facts.channels[..] else { return None };
+    let is_stopped = member.source.as_ref() == Some(&recovery.old_primary.server)
+        || second_tier::source(cluster, recovery, member).is_some_and(|source| !source.is_binlog_server());
+    let was_passed_over = recovery.passed_over.iter().any(|passed| passed.server == member.server);
+    if !is_stopped || was_passed_over || member.state != MemberState::Normal || member.is_binlog_server() {
+        return None;
+    }
+    let errant = errant::of(state, recovery, sets, facts);
+    let mut holds = union(cluster, recovery, sets, |other| other.server == member.server);
+    holds.merge(&passed_by(recovery, facts, sets));
+    holds.merge(&facts.executed.written_by(&facts.identity));
+    Some(Donor { member, facts, channel, holds: holds.subtract(&errant), errant })
+}
+
+/// Returns what `candidate` can fetch from `donor`, or `None` if the donor holds nothing more. The error completes the sentence
+/// "it cannot catch up from DONOR, ...".
+fn offer(
+    recovery: &Recovery,
+    sets: &Sets,
+    donor: &Donor<'_>,
+    candidate: &Candidate<'_>,
+) -> Result<Option<CatchUp>, String> {
+    let Donor { member, facts, channel, .. } = donor;
+    // MariaDB sends only what comes after the candidate's position.
+    let not_yet_sent =
+        |set: &GtidSet| {
+            let set = set.subtract(&candidate.held);
+            set.subtract(&set.passed_at(
+                &candidate.in_hand.subtract(&candidate.in_hand.written_by(&candidate.facts.identity)),
+            ))
+        };
+    let mut missing = not_yet_sent(&donor.holds);
+    missing = missing.subtract(&missing.written_by(&candidate.facts.identity));
+    if missing.is_empty() {
+        return Ok(None);
+    }
+    check_can_serve(recovery, sets, donor)?;
+    if let Some((number, _)) = channel.applier_error.as_ref().filter(|_| !channel.applier_running) {
+        missing = missing.meet(&facts.executed);
+        if not_yet_sent(&missing).is_empty() {
+            return Err(format!("whose SQL thread stopped with error {number}"));
+        }
+    }
+    let flavor = facts.identity.flavor;
+    let skipped = not_yet_sent(&donor.errant);
+    if !skipped.is_empty() && (flavor == Flavor::MariaDb || !errant::are_few(&skipped)) {
+        return Err(format!("which would also send its errant transactions {skipped}"));
+    }
+    // MariaDB's purged set is not read during a failover. There the donor refuses the connection instead.
+    let purged = facts.has_purged_for(&candidate.in_hand).filter(|_| flavor == Flavor::MySql);
+    if let Some(purged) = purged.map(|purged| purged.subtract(&skipped)).filter(|purged| !purged.is_empty()) {
+        return Err(format!("which has purged {purged} from its binlogs"));
+    }
+    let must_apply = !facts.executed.contains(&missing);
+    let changes_channel = must_apply && (channel.delay_s > 0 || start_would_lose(flavor, facts, channel));
+    let from_earlier = recovery.decision.as_ref().and_then(|d| d.special.delay_to_restore(&member.server));
+    Ok(Some(CatchUp {
+        donor: member.target(),
+        donor_channel: channel.name.clone(),
+        recipient: candidate.member.server.clone(),
+        missing,
+        skipped,
+        restore_delay_s: from_earlier.or(changes_channel.then_some(channel.delay_s)),
+        abandoned: None,
+    }))
+}
+
+/// Checks that the donor's binlog contains everything that it receives, and that it has not failed as a donor before.
+fn check_can_serve(recovery: &Recovery, sets: &Sets, donor: &Donor<'_>) -> Result<(), String> {
+    let (server, facts) = (&donor.member.server, donor.facts);
+    let mut earlier = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
+    if let Some(why) =
+        earlier.find_map(|tried| tried.abandoned.as_ref().filter(|_| tried.donor.server == *server))
+    {
+        return Err(format!("which was tried ({why})"));
+    }
+    if !facts.gtid_on || !facts.log_bin || !facts.log_replica_updates {
+        return Err("which does not log what it applies with GTIDs".into());
+    }
+    let unlogged = sets.unlogged.get(server);
+    let logs_less = unlogged.is_some() && unlogged != sets.unlogged.get(&recovery.old_primary.server);
+    match donor.channel.filtered || logs_less {
+        true => Err("whose replication or binlog filters leave changes out".into()),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,51 @@
+//! Errant transactions that other servers may skip without losing any of the cluster's data.
+
+use super::Sets;
+use crate::{
+    core::replicated::{
+        recovery::{Ending, Recovery},
+        state::{DESIRED_STATE_LEVEL, State},
+    },
+    model::{facts::ServerFacts, gtid::GtidSet},
+};
+
+/// The most transactions that are skipped. More than these do not come from an occasional `FLUSH` or `ANALYZE`.
+const SKIPPED_MAX: u64 = 1_000;
+
+/// Returns the transactions that a replica wrote itself and that are known not to be the cluster's. If the old primary's set is
+/// not known, nothing is: the replica may have written them as an earlier primary.
+pub(super) fn of(state: &State, recovery: &Recovery, sets: &Sets, facts: &ServerFacts) -> GtidSet {
+    let own = facts.executed.written_by(&facts.identity);
+    let errant = own.subtract(sets.old_primary.as_ref().unwrap_or(&own));
+    if errant.is_empty() {
+        return errant;
+    }
+    // The old primary's set may have been read shortly before its own promotion.
+    let promotions = state
+        .recoveries
+        .values()
+        .filter(|earlier| earlier.cluster == recovery.cluster && earlier.ending == Some(Ending::Succeeded));
+    let decisions = promotions.filter_map(|earlier| earlier.decision.as_ref());
+    decisions.fold(errant, |errant, decision| errant.subtract(&decision.must_hold))
+}
+
+/// Returns whether a set is small enough to be skipped. MariaDB's sets do not tell how many transactions a server wrote.
+pub(super) fn are_few(set: &GtidSet) -> bool {
+    matches!(set, GtidSet::MariaDb(_)) || GtidSet::empty(set.flavor()).lacks(set) <= SKIPPED_MAX
+}
+
+/// Returns the errant transactions of a candidate that its binlogs may no longer contain. A replica that asked for them would be
+/// refused, so it skips them. MariaDB's purged set is not read during a failover: the step that skips finds it out.
+pub(super) fn purged(
+    state: &State,
+    recovery: &Recovery,
+    sets: &Sets,
+    facts: &ServerFacts,
+) -> Option<GtidSet> {
+    let errant = of(state, recovery, sets, facts);
+    let purged = match &errant {
+        GtidSet::MySql(_) => errant.meet(facts.purged.as_ref()?),
+        GtidSet::MariaDb(_) => errant,
+    };
+    (state.feature_level >= DESIRED_STATE_LEVEL && !purged.is_empty() && are_few(&purged)).then_some(purged)
+}

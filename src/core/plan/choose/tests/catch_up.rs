@@ -1,0 +1,132 @@
+//! A candidate fetches what a server holds that should not be promoted; and what becomes of servers that cannot pass it on.
+
+use super::*;
+
+fn of_primary(range: &str) -> GtidSet {
+    set(&format!("{PRIMARY}:{range}"))
+}
+
+/// Returns a case in which only db3 has received transactions 11 and 12.
+fn db3_ahead() -> Case {
+    let mut case = Case::new();
+    case.state.feature_level = DESIRED_STATE_LEVEL;
+    case.holds(3, 12);
+    case
+}
+
+fn delayed(case: &mut Case) {
+    case.channel(3).delay_s = 3_600;
+    case.facts(3).executed = of_primary("1-4");
+}
+
+#[test]
+fn the_candidate_catches_up_from_a_server_that_should_not_be_promoted() {
+    type Reason = fn(&mut Case);
+    let reasons: [(&str, Reason); 6] = [
+        ("must-not", |case| case.rule(3, PromotionRule::MustNot)),
+        ("delayed", delayed),
+        ("downtime", |case| case.downtime(3)),
+        ("newer", |case| case.facts(3).version = "10.1.0".parse().unwrap()),
+        ("locked", |case| drop(case.sets.held_off.insert(id(3), "a lock".into()))),
+        ("another was asked for", |case| case.recovery.to = Some(id(2))),
+    ];
+    for (name, reason) in reasons {
+        for semi_sync in [false, true] {
+            let mut case = db3_ahead();
+            reason(&mut case);
+            if semi_sync {
+                case.semi_sync(1, &[2, 3, 4]);
+            }
+            let decision = case.decide().unwrap();
+            let catch_up = decision.catch_up().expect(name);
+            assert_eq!((&decision.candidate.server, &catch_up.donor.server), (&id(2), &id(3)), "{name}");
+            assert_eq!((&catch_up.missing, &decision.must_hold), (&of_primary("11-12"), &of_primary("1-12")));
+            assert_eq!(catch_up.restore_delay_s, (name == "delayed").then_some(3_600), "{name}");
+            assert!(decision.lost.is_empty() && decision.special.ahead.is_empty(), "{name}");
+            assert!(case.why(2).contains("first fetches"), "{name}: {}", case.why(2));
+        }
+    }
+}
+
+#[test]
+fn an_ordinary_failover_has_no_catch_up() {
+    let mut case = db3_ahead();
+    case.rule(2, PromotionRule::Prefer);
+    let decision = case.decide().unwrap();
+    assert_eq!((decision.candidate.server, decision.special), (id(3), SpecialCases::default()));
+}
+
+#[test]
+fn a_donor_that_need_not_give_up_its_delay_is_preferred() {
+    let mut case = db3_ahead();
+    delayed(&mut case);
+    case.holds(4, 12);
+    case.rule(4, PromotionRule::MustNot);
+    assert_eq!(case.decide().unwrap().catch_up().unwrap().donor.server, id(4));
+}
+
+#[test]
+fn a_server_that_cannot_pass_its_transactions_on_is_taken_out_of_service() {
+    type Obstacle = fn(&mut Case);
+    let obstacles: [(&str, Obstacle); 4] = [
+        ("does not log", |case| case.facts(3).log_replica_updates = false),
+        ("filters", |case| case.channel(3).filtered = true),
+        ("has purged", |case| case.facts(3).purged = Some(of_primary("1-11"))),
+        ("error 1062", |case| {
+            case.facts(3).executed = of_primary("1-9");
+            (case.channel(3).applier_running, case.channel(3).applier_error) =
+                (false, Some((1062, "x".into())));
+        }),
+    ];
+    for (words, obstacle) in obstacles {
+        let mut case = db3_ahead();
+        case.rule(3, PromotionRule::MustNot);
+        obstacle(&mut case);
+        let decision = case.decide().unwrap();
+        assert_eq!((decision.lost, decision.special.ahead), (of_primary("11-12"), vec![id(3)]), "{words}");
+        assert!(case.why(2).contains(words) && case.why(3).contains("out of service"), "{}", case.why(2));
+        case.semi_sync(1, &[2, 3, 4]);
+        assert!(case.decide().unwrap_err().to_string().contains(words), "{words}");
+    }
+}
+
+#[test]
+fn errant_transactions_of_a_donor_are_not_copied() {
+    let mut case = db3_ahead();
+    case.rule(3, PromotionRule::MustNot);
+    case.flushed(3, 2);
+    let decision = case.decide().unwrap();
+    assert_eq!(decision.catch_up().unwrap().skipped, set(&format!("{THIRD}:1-2")));
+    assert_eq!(decision.held_without_catch_up(), of_primary("1-10"));
+
+    for (executed, fetches) in [("0-1-12,0-3-5", true), ("0-1-12,7-3-1", false)] {
+        let mut case =
+            Case::mariadb([(2, "0-1-10", "0-1-10"), (3, executed, "0-1-12"), (4, "0-1-9", "0-1-9")]);
+        (case.state.feature_level, case.sets.old_primary) = (DESIRED_STATE_LEVEL, Some(maria("0-1-10")));
+        case.rule(3, PromotionRule::MustNot);
+        assert_eq!(case.decide().unwrap().catch_up().is_some(), fetches, "{executed}");
+    }
+}
+
+#[test]
+fn replicas_skip_what_the_candidate_wrote_itself_and_has_purged() {
+    let mut case = db3_ahead();
+    case.flushed(3, 3);
+    case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-5,{THIRD}:1-2")));
+    let decision = case.decide().unwrap();
+    assert_eq!(decision.candidate.server, id(3));
+    assert_eq!(decision.special.purged_errant, Some(set(&format!("{THIRD}:1-2"))));
+    assert!(!case.why(3).contains("would need"), "{}", case.why(3));
+    // It wrote them as an earlier primary: they are data.
+    case.sets.old_primary = Some(set(&format!("{PRIMARY}:1-10,{THIRD}:1-3")));
+    assert_eq!(case.decide().unwrap().special.purged_errant, None);
+}
+
+#[test]
+fn a_switchover_goes_to_a_server_in_downtime_only_by_name() {
+    let mut case = Case::of(Kind::Switchover);
+    (2..=4).for_each(|n| case.downtime(n));
+    assert_eq!(case.decide().unwrap_err().reason(), "NO_SAFE_CANDIDATE");
+    case.recovery.to = Some(id(3));
+    assert_eq!(case.chosen(), id(3));
+}

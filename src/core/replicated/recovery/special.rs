@@ -1,0 +1,116 @@
+//! What a promotion must do besides its ordinary steps. It is part of the decision, so that the next leader can finish or
+//! undo it. All of it is empty in an ordinary failover, and below feature level 8.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::Decision;
+use crate::{
+    core::{step::Action, structure::Target},
+    model::{gtid::GtidSet, server::ServerId},
+};
+
+/// The special cases of one decision.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SpecialCases {
+    /// Every catch-up that this recovery has decided on, oldest first. Earlier ones stay listed because their servers may have
+    /// been changed.
+    pub catch_ups: Vec<CatchUp>,
+    /// Replicas that hold transactions which the new primary will lack. They are not re-pointed.
+    pub ahead: Vec<ServerId>,
+    /// Errant transactions of the candidate that its binlogs may no longer contain. Its replicas skip those that are purged.
+    pub purged_errant: Option<GtidSet>,
+    /// Whether the candidate was in downtime. The promotion ends the downtime, so only this field remembers it.
+    pub candidate_in_downtime: bool,
+}
+
+/// A candidate fetches transactions from another replica, the donor, before it is promoted.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CatchUp {
+    /// The replica that holds more than the candidate.
+    pub donor: Target,
+    /// The donor's replication channel.
+    pub donor_channel: String,
+    /// The candidate.
+    pub recipient: ServerId,
+    /// The transactions that the candidate fetches.
+    pub missing: GtidSet,
+    /// Errant transactions of the donor (MySQL). The candidate commits empty transactions under these GTIDs, so that the
+    /// donor does not send them.
+    pub skipped: GtidSet,
+    /// The delay, in seconds, that the donor's channel gets back after it was changed to apply its relay log. `None` if the
+    /// channel need not be changed.
+    pub restore_delay_s: Option<u64>,
+    /// The reason why the catch-up was given up. Its donor is not tried again.
+    pub abandoned: Option<String>,
+}
+
+impl SpecialCases {
+    /// Returns whether there is nothing special.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the delay that `server` must get back, if it was a donor whose channel may have been changed.
+    pub fn delay_to_restore(&self, server: &ServerId) -> Option<u64> {
+        let as_donor = self.catch_ups.iter().filter(|catch_up| catch_up.donor.server == *server);
+        as_donor.filter_map(|catch_up| catch_up.restore_delay_s).max()
+    }
+}
+
+impl Decision {
+    /// Returns the catch-up that the present candidate needs.
+    pub fn catch_up(&self) -> Option<&CatchUp> {
+        let last = self.special.catch_ups.last();
+        last.filter(|catch_up| catch_up.abandoned.is_none() && catch_up.recipient == self.candidate.server)
+    }
+
+    /// Returns the part of `must_hold` that the candidate has without a catch-up.
+    pub fn held_without_catch_up(&self) -> GtidSet {
+        match self.catch_up() {
+            Some(catch_up) => self.must_hold.subtract(&catch_up.missing).subtract(&catch_up.skipped),
+            None => self.must_hold.clone(),
+        }
+    }
+
+    /// Returns the actions that `server` needs before it is pointed at the candidate, in order. Usually there are none.
+    pub fn preparations(&self, server: &ServerId, channel: &str) -> Vec<Action> {
+        let restore = self.special.delay_to_restore(server);
+        let restore = restore.map(|seconds| Action::RestoreDelay { channel: channel.to_owned(), seconds });
+        let skip = self.special.purged_errant.clone().map(|errant| Action::SkipPurged {
+            channel: channel.to_owned(),
+            source: self.candidate.address.clone(),
+            errant,
+        });
+        restore.into_iter().chain(skip).collect()
+    }
+
+    /// Returns whether this decision replaces `before` because the catch-up of `before` was given up.
+    pub fn abandons_catch_up_of(&self, before: &Self) -> bool {
+        let index = before.special.catch_ups.len().saturating_sub(1);
+        let same = self.special.catch_ups.get(index).filter(|_| before.catch_up().is_some());
+        same.is_some_and(|catch_up| catch_up.abandoned.is_some())
+    }
+}
+
+impl fmt::Display for CatchUp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "it first fetches {} from {}", self.missing, self.donor.address)?;
+        if let Some(delay_s) = self.restore_delay_s.filter(|delay_s| *delay_s > 0) {
+            write!(
+                f,
+                ", which applies its whole relay log for that and then gets its delay of {delay_s} s back"
+            )?;
+        }
+        if !self.skipped.is_empty() {
+            write!(
+                f,
+                "; the errant transactions {} of {} are recorded as empty ones and not copied",
+                self.skipped, self.donor.address
+            )?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! Applies a delayed replica's relay log ahead of time, and gives the replica its delay back.
+//!
+//! Both flavours delete the relay log when the delay of a stopped channel is changed, and MariaDB also when a GTID channel is
+//! started with both threads stopped. They keep it if the statement names the applier's position in the relay log, which is only
+//! allowed for a channel that replicates by binlog coordinates. The channel goes back to GTID once the relay log is applied.
+
+use std::time::Duration;
+
+use super::{apply::wait_for, point::change, receiver::channel, sessions, source};
+use crate::{
+    core::{
+        plan::applied::{can_resend, start_would_lose},
+        step::StepEnd,
+    },
+    executor::batch::{Run, done},
+    model::{
+        address::Address,
+        facts::{Channel, Receiver, ServerFacts},
+        gtid::GtidSet,
+        server::Flavor,
+    },
+    session::literal,
+};
+
+/// How long one step waits on the server for the applier.
+const WAIT: Duration = Duration::from_millis(500);
+
+/// Makes the applier work without delay, and waits a moment for it to reach `until`. The caller reads in the facts how far it is.
+pub(super) async fn apply_relay_log(
+    run: &mut Run<'_>,
+    name: &str,
+    until: &GtidSet,
+) -> Result<StepEnd, StepEnd> {
+    let facts = run.facts().await?;
+    if facts.executed.contains(until) {
+        return Ok(done(facts));
+    }
+    let Some(found) = channel(&facts, name) else { return Err(run.refuse("there is no such channel")) };
+    if let Some((code, text)) = found.applier_error.as_ref().filter(|_| !found.applier_running) {
+        return Err(run.refuse(format!("the applier stopped: {text} ({code})")));
+    }
+    let words = run.words()?;
+    let start = words.verb("START", "SQL_THREAD", name);
+    if found.delay_s > 0 || start_would_lose(run.flavor(), &facts, found) {
+        if run.flavor() == Flavor::MariaDb {
+            check_one_relay_log_position(run, &facts).await?;
+        }
+        let change = stop_and_keep_relay_log(run, name, 0).await?;
+        run.change_all(&[change, start]).await?;
+        if found.delay_s > 0 {
+            run.note(format!("suspended its delay of {} s", found.delay_s));
+        }
+    } else if !found.applier_running {
+        run.change_all(&[start]).await?;
+    }
+    let facts = run.look(&[wait_for(until, WAIT.min(run.left() / 2))]).await?;
+    if !facts.executed.contains(until) {
+        run.note("still applying");
+    }
+    Ok(done(facts))
+}
+
+/// Undoes [`apply_relay_log`]'s changes to the channel. The relay log is kept if it is not applied yet.
+pub(super) async fn restore(run: &mut Run<'_>, name: &str, seconds: u64) -> Result<StepEnd, StepEnd> {
+    let mut facts = sessions::alone(run).await?;
+    let Some(found) = channel(&facts, name).cloned() else {
+        return Err(run.refuse("there is no such channel"));
+    };
+    if found.delay_s == seconds && found.by_gtid {
+        return Ok(done(facts));
+    }
+    if found.applier_running && found.delay_s == 0 && !facts.executed.contains(&found.received) {
+        facts = run.look(&[wait_for(&found.received, run.left() / 2)]).await?;
+    }
+    let words = run.words()?;
+    let mut statements = Vec::new();
+    // A receiver that is connected has a source that can send the relay log again.
+    if facts.executed.contains(&found.received) || found.receiver == Receiver::Running {
+        let change = format!("{}, {}", delay_option(run, seconds)?, gtid_option(run, true)?);
+        statements.extend([words.verb("STOP", "", name), change_statement(run, name, &change)?]);
+    } else {
+        statements.push(stop_and_keep_relay_log(run, name, seconds).await?);
+        run.note(
+            "it replicates by binlog coordinates, because going back to GTID would delete its relay log",
+        );
+    }
+    statements.extend((found.receiver != Receiver::Stopped).then(|| words.verb("START", "IO_THREAD", name)));
+    statements.push(words.verb("START", "SQL_THREAD", name));
+    let facts = run.change_all(&statements).await?;
+    run.note(format!("its delay is {seconds} s again"));
+    Ok(done(facts))
+}
+
+/// Returns the statement that sets a channel's delay.
+pub(super) fn set_delay(run: &Run<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
+    change_statement(run, name, &delay_option(run, seconds)?)
+}
+
+fn change_statement(run: &Run<'_>, name: &str, options: &str) -> Result<String, StepEnd> {
+    Ok(change::statement(&run.profile()?, name, &[options.to_owned()]))
+}
+
+fn delay_option(run: &Run<'_>, seconds: u64) -> Result<String, StepEnd> {
+    Ok(format!("{}_DELAY={seconds}", change::noun(&run.profile()?)))
+}
+
+fn gtid_option(run: &Run<'_>, on: bool) -> Result<String, StepEnd> {
+    Ok(match run.flavor() {
+        Flavor::MySql => format!("{}_AUTO_POSITION={}", change::noun(&run.profile()?), u8::from(on)),
+        Flavor::MariaDb => format!("MASTER_USE_GTID={}", if on { "slave_pos" } else { "no" }),
+    })
+}
+
+/// Stops both threads, and returns the statement that sets the delay without deleting the relay log.
+async fn stop_and_keep_relay_log(run: &mut Run<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
+    let words = run.words()?;
+    let stopped = run.change_and_ask(&[words.verb("STOP", "", name)], &words.status(name)).await;
+    let (_, status) = stopped.map_err(|stopped| run.ended(stopped))?;
+    let position = status
+        .first()
+        .and_then(|row| Some((row.filled("relay_log_file")?, row.number::<u64>("relay_log_pos")?)));
+    let Some((file, position)) = position else {
+        return Err(run.refuse("the server does not report its position in the relay log"));
+    };
+    let (delay, gtid, file) = (delay_option(run, seconds)?, gtid_option(run, false)?, literal(file));
+    change_statement(run, name, &format!("{delay}, {gtid}, RELAY_LOG_FILE={file}, RELAY_LOG_POS={position}"))
+}
+
+/// Refuses a parallel MariaDB applier with several domains. It stops at another position in each domain, and without GTID it
+/// would apply some transactions twice.
+async fn check_one_relay_log_position(run: &mut Run<'_>, facts: &ServerFacts) -> Result<(), StepEnd> {
+    if !facts.in_hand().position().to_string().contains(',') {
+        return Ok(());
+    }
+    let sets = run.ask("SELECT @@GLOBAL.slave_parallel_threads AS threads").await?;
+    match sets.first().and_then(|set| set.first()?.number::<u64>("threads")) {
+        Some(0) => Ok(()),
+        _ => Err(run.refuse("it applies several GTID domains in parallel, so its relay log cannot be kept")),
+    }
+}
+
+/// Checks that `from` can send everything in the channel's relay log again, before that is deleted.
+pub(super) async fn check_can_resend(
+    run: &mut Run<'_>,
+    from: &Address,
+    facts: &ServerFacts,
+    found: &Channel,
+) -> Result<(), StepEnd> {
+    let checked = source::read(run, from).await.and_then(|source| can_resend(&source, facts, found));
+    checked.map_err(|why| {
+        run.refuse(format!("this would delete relay log that is not applied yet, and {from} {why}"))
+    })
+}

@@ -1,0 +1,61 @@
+//! Lets a replica skip errant transactions that its new source has purged from its binlogs. The source would otherwise refuse it.
+
+use super::{apply, receiver::channel, sessions, skip, source};
+use crate::{
+    core::{
+        plan::applied::{is_applied, position_after_errant},
+        step::StepEnd,
+    },
+    executor::batch::{Run, done},
+    model::{address::Address, gtid::GtidSet, server::Flavor},
+    session::literal,
+};
+
+/// Skips those of the `errant` transactions that `from` has purged and this server lacks. On MySQL the caller knows that all are
+/// purged. A MariaDB channel is left stopped for the step that points it.
+pub(super) async fn skip_purged(
+    run: &mut Run<'_>,
+    name: &str,
+    from: &Address,
+    errant: &GtidSet,
+) -> Result<StepEnd, StepEnd> {
+    let mut facts = sessions::alone(run).await?;
+    let lacking = errant.subtract(&facts.in_hand());
+    if lacking.is_empty() {
+        return Ok(done(facts));
+    }
+    if run.flavor() == Flavor::MySql {
+        run.note(format!("committed empty transactions for {lacking}"));
+        return skip::commit_empty(run, &lacking).await;
+    }
+    let source = source::read(run, from).await.map_err(|why| run.refuse(format!("{from} {why}")))?;
+    let Some(purged) = source.purged.filter(|purged| !purged.meet(&lacking).is_empty()) else {
+        return Ok(done(facts));
+    };
+    if channel(&facts, name).is_some_and(|found| found.delay_s == 0 && !is_applied(&facts, found)) {
+        apply::drain(run, name, &GtidSet::empty(Flavor::MariaDb)).await?;
+        facts = run.facts().await?;
+    }
+    let is_replica = channel(&facts, name).is_some();
+    // A former primary has no replication position, or a stale one.
+    let position = if is_replica { replication_position(run).await? } else { facts.executed.position() };
+    let Some(after) = position_after_errant(&position, &purged, errant) else { return Ok(done(facts)) };
+    let mut statements = Vec::new();
+    if is_replica {
+        statements.push(run.words()?.verb("STOP", "", name));
+    }
+    // A delayed applier may have moved on since the position was read. The guard then raises an error.
+    let unchanged = format!("{} = @@GLOBAL.gtid_slave_pos", literal(&position.to_string()));
+    statements.extend(is_replica.then(|| format!("SELECT ~0 + IF({unchanged},0,1)")));
+    statements.push(format!("SET GLOBAL gtid_slave_pos={}", literal(&after.to_string())));
+    let facts = run.change_all(&statements).await?;
+    run.note(format!("moved its position from {position} to {after}"));
+    Ok(done(facts))
+}
+
+async fn replication_position(run: &mut Run<'_>) -> Result<GtidSet, StepEnd> {
+    let sets = run.ask("SELECT @@GLOBAL.gtid_slave_pos AS place").await?;
+    let position =
+        sets.first().and_then(|set| GtidSet::parse(Flavor::MariaDb, set.first()?.get("place")?).ok());
+    position.ok_or_else(|| run.refuse("the server does not report gtid_slave_pos"))
+}

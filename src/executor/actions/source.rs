@@ -1,0 +1,25 @@
+//! Reads the server from which a step's target is to replicate, over a connection of its own.
+
+use crate::{
+    executor::batch::Run,
+    model::{address::Address, facts::ServerFacts},
+    session::{FactsReader, Purpose, Session, SessionOptions},
+};
+
+/// Returns the facts of the server at `address`, including what it has purged. The error is a predicate for that server.
+pub(super) async fn read(run: &mut Run<'_>, address: &Address) -> Result<ServerFacts, String> {
+    let (options, within) = (run.options.clone(), run.left() / 2);
+    let read = async {
+        let session_options = SessionOptions::new(Purpose::Probe, options.node);
+        let mut session = Session::open(address, &options.account, &session_options)
+            .await
+            .map_err(|error| error.to_string())?;
+        let reading = FactsReader::new(options.account.user.clone()).read(&mut session, true, within).await;
+        session.close().await;
+        reading.map(|reading| reading.facts).map_err(|error| error.to_string())
+    };
+    match tokio::time::timeout(within, read).await {
+        Ok(read) => read.map_err(|why| format!("cannot be read ({why})")),
+        Err(_) => Err("does not answer".to_owned()),
+    }
+}
