@@ -1,0 +1,93 @@
+//! Which binlogs may be deleted: none that contains a transaction which a replica has not executed yet. A relay log is no safe
+//! copy, because MariaDB deletes it at every restart of replication, and MySQL does with `relay_log_recovery`.
+
+use super::fleet::{Fleet, Seat};
+use crate::{
+    core::{plan::applied::is_applied, refusal::Refusal},
+    model::gtid::GtidSet,
+};
+
+/// Returns the first binlog of `seat` that is kept: `until`, or if that is empty the oldest one that a replica still needs.
+pub fn first_kept(fleet: &Fleet<'_>, seat: &Seat<'_>, until: &str) -> Result<String, Refusal> {
+    let address = &seat.member.address;
+    let mut needed = Vec::new();
+    for replica in fleet.replicas_of(&seat.member.server) {
+        let name = &replica.member.address;
+        let Some(file) = oldest_needed(replica) else {
+            let why = format!("{name} replicates from {address} and does not say which binlog it still needs");
+            return Err(Refusal::Invalid(why));
+        };
+        needed.push((file, name));
+    }
+    match (needed.into_iter().min_by_key(|(file, _)| order(file)), until) {
+        (None, "") => Err(Refusal::Invalid(format!("{address} has no replicas; name the binlog with --before"))),
+        (Some((file, _)), "") => Ok(file.to_owned()),
+        (Some((file, replica)), until) if order(file) < order(until) => Err(Refusal::Invalid(format!(
+            "{replica} still reads {file} of {address}, or has not executed all of it, and that is before {until}"
+        ))),
+        (_, until) => Ok(until.to_owned()),
+    }
+}
+
+/// Returns the address and the executed set of every delayed replica other than `seat`, for the executor to compare with the
+/// binlogs. File names do not tell what such a replica needs: it may have to replicate from `seat` after a failover, and after a
+/// move its applier's position refers to the files of its former source.
+pub fn delayed_replicas(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Vec<(String, GtidSet)> {
+    let others = fleet.cluster.members.keys().filter(|server| **server != seat.member.server);
+    let delayed = others.filter_map(|server| fleet.seat(server).ok()).filter(|other| {
+        other.receives().is_some_and(|channel| channel.delay_s > 0 && channel.by_gtid)
+    });
+    // No replica needs the errant transactions of the server that is purged.
+    let errant = seat.facts.zip(fleet.primary()).map(|(facts, primary)| super::rules::errant(facts, primary));
+    let executed = |replica: &Seat<'_>| {
+        let mut executed = replica.facts?.executed.clone();
+        if let Some(errant @ GtidSet::MySql(_)) = &errant {
+            executed.merge(errant);
+        }
+        Some((replica.member.address.to_string(), executed))
+    };
+    delayed.filter_map(executed).collect()
+}
+
+fn oldest_needed<'a>(replica: &'a Seat<'_>) -> Option<&'a str> {
+    let (facts, channel) = replica.facts.zip(replica.receives())?;
+    let (read, executed) = (channel.read_position.0.as_str(), channel.executed_position.0.as_str());
+    let is_behind = !replica.member.is_binlog_server() && !is_applied(facts, channel);
+    let file = if is_behind && order(executed) < order(read) { executed } else { read };
+    (!file.is_empty()).then_some(file)
+}
+
+/// Orders binlog names: `binlog.999999` is followed by `binlog.1000000`.
+fn order(file: &str) -> (usize, &str) {
+    (file.len(), file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::{
+        core::samples::{self, id},
+        model::server::Flavor,
+    };
+
+    #[test]
+    fn what_a_delayed_replica_has_read_and_not_executed_is_kept() {
+        let cluster = samples::cluster(Flavor::MySql, 3);
+        let mut facts: BTreeMap<_, _> = (1..=3).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
+        for n in 2..=3 {
+            facts.get_mut(&id(n)).unwrap().channels[0].read_position.0 = "b.7".into();
+        }
+        let delayed = &mut facts.get_mut(&id(3)).unwrap().channels[0];
+        (delayed.delay_s, delayed.executed_position.0) = (3_600, "b.4".into());
+        delayed.received = samples::set(&format!("{}:1-9", id(1)));
+        let fleet = Fleet::new(&cluster, &facts);
+        let primary = fleet.seat(&id(1)).unwrap();
+        assert_eq!(first_kept(&fleet, primary, ""), Ok("b.4".into()));
+        assert_eq!(first_kept(&fleet, primary, "b.2"), Ok("b.2".into()));
+        assert!(first_kept(&fleet, primary, "b.5").is_err());
+        let sibling = fleet.seat(&id(2)).unwrap();
+        assert_eq!(delayed_replicas(&fleet, sibling), [("db3:3306".to_owned(), samples::set(""))]);
+    }
+}
