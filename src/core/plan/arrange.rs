@@ -7,6 +7,7 @@ pub mod acks;
 pub mod apart;
 pub mod ask;
 pub mod chores;
+mod downtime;
 mod errant;
 pub mod fleet;
 pub mod notes;

@@ -1,7 +1,7 @@
 //! What people ask for, as edges.
 
 use super::{
-    Edges,
+    Edges, downtime,
     fleet::{Fleet, Seat},
     rules,
 };
@@ -147,8 +147,11 @@ pub fn edges(state: &State, fleet: &Fleet<'_>, ask: &Ask) -> Result<(Edges, Stri
             let all =
                 servers.iter().flat_map(|server| fleet.replicas_of(server)).map(|seat| &seat.member.server);
             let moved = all.filter(|replica| !servers.contains(replica));
-            let edges: Result<Edges, Refusal> =
-                moved.map(|replica| Ok((replica.clone(), above(fleet, replica, servers)?.clone()))).collect();
+            let edge = |replica: &ServerId| {
+                let nearest = above(fleet, replica, servers)?;
+                Ok((replica.clone(), downtime::source_after_drain(fleet, replica, nearest, servers)))
+            };
+            let edges: Result<Edges, Refusal> = moved.map(edge).collect();
             Ok((edges?, format!("drain {} of replicas", names(fleet, servers))))
         }
         Ask::Return { servers } => {
@@ -234,7 +237,7 @@ fn replicas(
     Ok((all_below(&servers, target), words))
 }
 
-/// The one that all others can follow; of several the one that has most replicas, then the most complete.
+/// The one that all others can follow; of several one that is not in downtime, then the one that has most replicas, then the most complete.
 fn regroup(fleet: &Fleet<'_>, of: &ServerId) -> Result<(Edges, String), Refusal> {
     let replicas: Vec<&Seat<'_>> = fleet.replicas_of(of).collect();
     let name = fleet.name(of);
@@ -253,7 +256,9 @@ fn regroup(fleet: &Fleet<'_>, of: &ServerId) -> Result<(Edges, String), Refusal>
             (Some(primary), Some(facts)) => facts.executed.lacks(&primary.executed),
             _ => u64::MAX,
         };
-        (refused(seat).len(), usize::MAX - fleet.replicas_of(&seat.member.server).count(), missing)
+        let server = &seat.member.server;
+        let in_downtime = fleet.in_downtime.contains(server);
+        (refused(seat).len(), in_downtime, usize::MAX - fleet.replicas_of(server).count(), missing)
     };
     let best = replicas.iter().min_by_key(|seat| rank(seat)).map(|seat| &seat.member.server);
     let Some(best) = best else { return Err(Refusal::Invalid(format!("{name} has no replicas"))) };

@@ -45,6 +45,8 @@ pub struct Fleet<'a> {
     pub closes_replicas: bool,
     /// Whom other operations change: nothing counts on their acknowledgements.
     pub in_work: BTreeSet<&'a ServerId>,
+    /// Servers in downtime. They only become a new source if no other server will do.
+    pub in_downtime: BTreeSet<&'a ServerId>,
 }
 
 impl<'a> Fleet<'a> {
@@ -61,6 +63,7 @@ impl<'a> Fleet<'a> {
             marked: false,
             closes_replicas: false,
             in_work: BTreeSet::new(),
+            in_downtime: BTreeSet::new(),
         }
     }
 
@@ -76,9 +79,11 @@ impl<'a> Fleet<'a> {
     /// The same, by policy and by what is under way.
     pub fn by(self, state: &'a State) -> Self {
         let open = state.operations.values().filter(|it| it.cluster == self.cluster.id && !it.course.ended());
+        let policy = state.policy_of(&self.cluster.id);
         Self {
-            marked: state.policy.binlog_marks_ms > 0,
-            closes_replicas: state.policy.on_writable_replica == OnWritableReplica::Close,
+            in_downtime: state.downtimes.keys().collect(),
+            marked: policy.binlog_marks_ms > 0,
+            closes_replicas: policy.on_writable_replica == OnWritableReplica::Close,
             in_work: open.flat_map(Operation::holds).collect(),
             ..self
         }

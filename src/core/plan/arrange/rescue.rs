@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{Edges, Fleet, fleet::Seat, rules::may_follow_on, way::Way};
+use super::{Edges, Fleet, downtime, fleet::Seat, rules::may_follow_on, way::Way};
 use crate::model::{address::Address, gtid::GtidSet, server::ServerId};
 
 /// Who goes where, and why some can go nowhere.
@@ -23,11 +23,14 @@ enum Kin {
     Sibling,
     Above,
     Own,
+    /// A server further up, or one of its replicas. It is only considered when the nearest one is in downtime.
+    Distant,
 }
 
 /// Each replica that answers gets the best place that it can take by itself: in its datacenter first, then a sibling of its dead
 /// source before whoever stood above that, before one of their own that has found a place; then the one with the fewest replicas.
 /// The most complete is placed first: so one stream leaves a datacenter, and it serves those who need what all others have purged.
+/// Servers in downtime, and those that replicate through one, come after all others.
 pub fn plan(
     fleet: &Fleet<'_>,
     dead: &BTreeSet<ServerId>,
@@ -51,10 +54,18 @@ pub fn plan(
         let home = datacenter_of(&orphan.member.address);
         let own = placed_outside.iter().map(|seat| (Kin::Own, *seat));
         let mut places: Vec<(Kin, &Seat<'_>)> = siblings.chain(top).chain(own).collect();
+        if let Some(above) = above.filter(|above| fleet.in_downtime.contains(above)) {
+            let further = downtime::ancestors(fleet, above).filter(|server| !dead.contains(server));
+            let distant =
+                further.flat_map(|server| fleet.seat(server).into_iter().chain(fleet.replicas_of(server)));
+            let living = distant.filter(|seat| !dead.contains(&seat.member.server));
+            places.extend(living.map(|seat| (Kin::Distant, seat)));
+        }
         places.sort_by_cached_key(|(rank, seat)| {
             let server = &seat.member.server;
             let taken = fleet.replicas_of(server).count() + load.get(server).copied().unwrap_or(0);
-            (datacenter_of(&seat.member.address) != home, *rank, taken, server.clone())
+            let exposure = downtime::exposure(fleet, server, |source| dead.contains(source));
+            (exposure, datacenter_of(&seat.member.address) != home, *rank, taken, server.clone())
         });
         let mut why = format!("nobody who lives stands above {}", fleet.name(source));
         let way = Way::new(fleet, &rescue.edges);

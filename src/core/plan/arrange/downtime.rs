@@ -1,0 +1,128 @@
+//! Keeps servers in downtime from becoming new sources.
+
+use std::iter;
+
+use super::{Fleet, Seat, rules};
+use crate::model::server::ServerId;
+
+/// How a possible source is affected by downtime, best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Exposure {
+    None,
+    /// The server replicates through another replica that is in downtime.
+    Upstream,
+    Itself,
+}
+
+/// Returns how `server` is affected. Sources for which `is_bypassed` holds do not count, because they lose their replicas.
+pub(super) fn exposure(
+    fleet: &Fleet<'_>,
+    server: &ServerId,
+    is_bypassed: impl Fn(&ServerId) -> bool,
+) -> Exposure {
+    let counts = |source: &&ServerId| fleet.cluster.primary.as_ref() != Some(source) && !is_bypassed(source);
+    if fleet.in_downtime.contains(server) {
+        Exposure::Itself
+    } else if ancestors(fleet, server).filter(counts).any(|source| fleet.in_downtime.contains(source)) {
+        Exposure::Upstream
+    } else {
+        Exposure::None
+    }
+}
+
+/// Returns the servers through which `server` replicates, nearest first.
+pub(super) fn ancestors<'a>(fleet: &Fleet<'a>, server: &ServerId) -> impl Iterator<Item = &'a ServerId> {
+    iter::successors(fleet.source_of(server), |source| fleet.source_of(source)).take(fleet.len())
+}
+
+/// Returns the new source of a replica whose source is drained. That is `nearest`, unless it is in downtime and the replica can
+/// follow a server further up, or a replica of such a server, that is not.
+pub(super) fn source_after_drain(
+    fleet: &Fleet<'_>,
+    replica: &ServerId,
+    nearest: &ServerId,
+    drained: &[ServerId],
+) -> ServerId {
+    let Some(seat) = fleet.seat(replica).ok().filter(|_| fleet.in_downtime.contains(nearest)) else {
+        return nearest.clone();
+    };
+    let above: Vec<&ServerId> =
+        ancestors(fleet, replica).filter(|source| !drained.contains(source)).collect();
+    let beside = above.iter().flat_map(|source| fleet.replicas_of(source));
+    let candidates = above.iter().filter_map(|source| fleet.seat(source).ok()).chain(beside);
+    let will_do = |source: &&Seat<'_>| {
+        let server = &source.member.server;
+        !drained.contains(server)
+            && !fleet.in_downtime.contains(server)
+            && rules::may_follow(fleet, seat, source).is_ok()
+    };
+    let best = candidates
+        .filter(will_do)
+        .min_by_key(|source| exposure(fleet, &source.member.server, |server| drained.contains(server)));
+    best.map_or(nearest, |source| &source.member.server).clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::*;
+    use crate::{
+        core::{
+            plan::arrange::{Ask, Edges, ask, plan, rescue},
+            replicated::State,
+            samples::{self, id},
+            structure::Pause,
+        },
+        model::server::Flavor,
+    };
+
+    /// Plans in a cluster in which server `n` replicates from `sources[n - 2]`, and returns the new sources.
+    fn new_sources(
+        sources: &[u32],
+        downtimes: &[u32],
+        edges: impl Fn(&State, &Fleet<'_>) -> Edges,
+    ) -> Vec<u32> {
+        let mut cluster = samples::cluster(Flavor::MySql, sources.len() as u32 + 1);
+        let mut facts = BTreeMap::from([(id(1), samples::facts(Flavor::MySql, 1))]);
+        for (n, source) in (2..).zip(sources) {
+            cluster.members.get_mut(&id(n)).unwrap().source = Some(id(*source));
+            let replica = facts.entry(id(n)).or_insert(samples::facts(Flavor::MySql, n));
+            replica.channels = vec![samples::channel(Flavor::MySql, *source)];
+        }
+        let pause = Pause { by: String::new(), why: String::new(), until_ms: u64::MAX };
+        let downtimes = downtimes.iter().map(|n| (id(*n), pause.clone())).collect();
+        let state = State { downtimes, ..State::default() };
+        let fleet = Fleet::new(&cluster, &facts).by(&state);
+        let edges = edges(&state, &fleet);
+        assert!(plan(&fleet, &edges).is_ok());
+        edges.values().map(|source| cluster.members[source].identity.server_id).collect()
+    }
+
+    #[test]
+    fn replicas_of_a_dead_source_avoid_servers_in_downtime() {
+        let rescued = |sources: &[u32], downtimes: &[u32]| {
+            new_sources(sources, downtimes, |_, fleet| {
+                rescue::plan(fleet, &BTreeSet::from([id(3)]), |_| None).edges
+            })
+        };
+        assert_eq!(rescued(&[1, 1, 3], &[]), [2]);
+        assert_eq!(rescued(&[1, 1, 3], &[2]), [1], "not the sibling");
+        assert_eq!(rescued(&[1, 2, 3, 2], &[2]), [1], "neither the server above nor its other replica");
+        assert_eq!(rescued(&[1, 1, 3], &[1, 2, 3]), [2], "no other server will do");
+    }
+
+    #[test]
+    fn drain_and_regroup_avoid_servers_in_downtime() {
+        let asked = |sources: &[u32], downtimes: &[u32], wish: Ask| {
+            new_sources(sources, downtimes, |state, fleet| ask::edges(state, fleet, &wish).unwrap().0)
+        };
+        let drain = || Ask::Drain { servers: vec![id(3)] };
+        assert_eq!(asked(&[1, 2, 3], &[3], drain()), [2]);
+        assert_eq!(asked(&[1, 2, 3], &[2, 3], drain()), [1]);
+        assert_eq!(asked(&[1, 1, 3], &[1, 3], drain()), [2]);
+        assert_eq!(asked(&[1, 2, 3], &[1, 2, 3], drain()), [2], "no other server will do");
+        assert_eq!(asked(&[1, 1], &[], Ask::Regroup { of: id(1) }), [2]);
+        assert_eq!(asked(&[1, 1], &[2], Ask::Regroup { of: id(1) }), [3]);
+    }
+}
