@@ -8,12 +8,14 @@
 mod actions;
 mod admin;
 mod batch;
+mod hung_reads;
 mod inspect;
 mod mark;
 mod opening;
 mod permit;
 mod pulse;
 mod slot;
+mod write_probe;
 
 use std::{
     collections::BTreeMap,
@@ -23,11 +25,16 @@ use std::{
 
 use tokio::time::Instant;
 
-use self::{batch::Run, mark::Marks, slot::Slot};
+use self::{
+    batch::Run,
+    mark::Marks,
+    slot::Slot,
+    write_probe::{WriteProbe, WriteProbes},
+};
 pub use self::{inspect::Channels, permit::Permit, pulse::Pulse};
 use crate::{
     core::{
-        step::{Step, StepEnd},
+        step::{Action, Chore, Step, StepEnd},
         structure::Target,
     },
     model::server::ServerId,
@@ -57,6 +64,7 @@ pub struct Executor {
     options: Mutex<Arc<ExecutorOptions>>,
     pulse: Arc<Pulse>,
     slots: Mutex<BTreeMap<ServerId, Arc<Slot>>>,
+    write_probes: WriteProbes,
 }
 
 /// A mutex of this module is never held across an await or a panic.
@@ -65,7 +73,12 @@ const NOT_POISONED: &str = "no code panics while it holds this lock";
 impl Executor {
     /// An executor without sessions.
     pub fn new(options: ExecutorOptions) -> Self {
-        Self { options: Mutex::new(Arc::new(options)), pulse: Arc::default(), slots: Mutex::default() }
+        Self {
+            options: Mutex::new(Arc::new(options)),
+            pulse: Arc::default(),
+            slots: Mutex::default(),
+            write_probes: WriteProbes::default(),
+        }
     }
 
     /// For whoever notices this process' pauses: permits from before one are void.
@@ -120,8 +133,13 @@ impl Executor {
     /// permit is looked at, and whether this process slept since it was confirmed; the session must be older than that.
     pub async fn run(&self, permit: &Permit, step: &Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
-        let slot = self.slot(&step.target);
         let options = self.options();
+        if step.action == Action::Tend(Chore::WriteProbe) {
+            let probe =
+                WriteProbe { options: &options, target: &step.target, permit, pulse: &self.pulse, until };
+            return self.write_probes.run(probe).await;
+        }
+        let slot = self.slot(&step.target);
         let lent = match slot.lend(permit, &self.pulse, until).await {
             Ok(lent) => lent,
             Err(end) => return end,

@@ -6,6 +6,7 @@ pub mod address;
 pub mod boot;
 pub mod civil;
 pub mod claim;
+pub mod commits;
 pub mod facts;
 pub mod grants;
 pub mod gtid;

@@ -6,8 +6,10 @@
 
 mod attempt;
 mod event;
+mod hung;
 mod pace;
 mod prober;
+mod sampler;
 mod urgent;
 
 use std::{sync::Arc, time::Duration};

@@ -33,6 +33,7 @@ pub use self::{
 };
 pub(crate) use self::{
     dialect::{Profile, SemiSyncNames},
+    facts::Scope,
     grants::lacks_privilege,
     rows::{identity_condition, literal},
 };

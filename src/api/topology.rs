@@ -1,6 +1,7 @@
 //! Service `Topology`: clusters, members, problems.
 
 mod problems;
+mod stalled;
 
 use tonic::Status;
 
@@ -199,7 +200,9 @@ fn whole_cluster(
     let index = *dispatcher.backend.applied().borrow();
     dispatcher.look(|state| {
         let cluster = found(state.find_cluster(&id.0))?;
-        Ok(pb::Cluster { problems, ..whole(state, cluster, &live, &[], index) })
+        let mut shown = pb::Cluster { problems, ..whole(state, cluster, &live, &[], index) };
+        stalled::correct_status(&mut shown);
+        Ok(shown)
     })
 }
 

@@ -85,6 +85,25 @@ pub fn agree(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> Result
         true => majority(dated_verdicts.len()),
         false => majority(question.voters.len()),
     };
+    let stalled: BTreeSet<u64> = counted
+        .iter()
+        .filter(|(_, vote)| vote.2 == Code::PrimaryCannotCommit)
+        .map(|(node, _)| *node)
+        .collect();
+    if stalled.len() >= need {
+        return Ok(Agreed {
+            class: Class::Primary,
+            code: Code::PrimaryCannotCommit,
+            hard: false,
+            nodes: stalled,
+        });
+    }
+    // A node that sees stalled commits reaches the primary, so it does not help those that call the primary dead.
+    for node in stalled {
+        counted.remove(&node);
+        missing.insert(node, "sees stalled commits".to_owned());
+        alive = Some((node, Code::PrimaryCannotCommit.to_string()));
+    }
     // The class with the most voters behind it; on a tie the highest class, which comes first in the order.
     let mut best: Option<(Class, Vec<u64>)> = None;
     for class in [Class::Primary, Class::Intermediate, Class::Settings] {
@@ -108,6 +127,27 @@ pub fn agree(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> Result
         return Err(Refusal::StillAnswers { node, what });
     }
     Ok(Agreed { class, code: most_named(&nodes, &counted), hard, nodes: nodes.into_iter().collect() })
+}
+
+/// Returns whether what was agreed may start an automatic failover now. Stalled commits may once a majority has seen them
+/// stalled for `stalled_for_ms` (policy `failover_stalled_commits_ms`), and never if that is 0.
+pub fn is_failover_due(
+    agreed: &Agreed,
+    voters: usize,
+    dated_verdicts: &[DatedVerdict],
+    stalled_for_ms: u64,
+) -> bool {
+    if agreed.code != Code::PrimaryCannotCommit {
+        return true;
+    }
+    let is_due = |verdict: &&Verdict| {
+        let sign = verdict.failure().map(|(_, _, evidence)| &evidence.primary);
+        agreed.nodes.contains(&verdict.node)
+            && matches!(sign, Some(PrimarySign::CannotCommit { for_ms }) if *for_ms >= stalled_for_ms)
+    };
+    let verdicts = dated_verdicts.iter().map(|dated| &dated.verdict);
+    let nodes: BTreeSet<u64> = verdicts.filter(is_due).map(|verdict| verdict.node).collect();
+    stalled_for_ms > 0 && nodes.len() >= majority(voters)
 }
 
 /// Whether a majority of the voters each say, freshly and after an urgent round without any answer, that only a witness
@@ -174,6 +214,9 @@ fn weigh(question: &Question<'_>, dated: &DatedVerdict) -> Result<Option<(Class,
         Finding::Failure { class: Class::None, code, .. } => {
             Err(format!("sees {code}, which needs no repair"))
         }
+        Finding::Failure { class, code: code @ Code::PrimaryCannotCommit, .. } => {
+            Ok(Some((*class, *code, false)))
+        }
         Finding::Failure { evidence, .. }
             if !evidence.hard && !evidence.urgent_round_done && !planted(Mistake::UrgentRoundNotAwaited) =>
         {
@@ -219,6 +262,7 @@ fn answer_seen(question: &Question<'_>, dated: &DatedVerdict) -> Option<String> 
         && dated.age_ms <= question.fresh_for_ms;
     match (&verdict.finding, about_this) {
         (Finding::Healthy, true) => Some("healthy".into()),
+        (Finding::Failure { code: code @ Code::PrimaryCannotCommit, .. }, true) => Some(code.to_string()),
         (Finding::Failure { class: Class::None, code, evidence }, true)
             if !matches!(evidence.primary, PrimarySign::Silent { .. }) || !evidence.urgent_round_done =>
         {

@@ -4,12 +4,14 @@
 pub mod ailing;
 pub mod checks;
 mod code;
+pub mod commit_stall;
 pub mod derive;
 pub mod lag;
 pub mod members;
 pub mod observation;
 pub mod orchestrator;
 pub mod problem;
+pub mod receiver;
 pub mod replica_sign;
 pub mod rows;
 mod sentences;
@@ -113,6 +115,11 @@ pub enum PrimarySign {
     /// No answer of any kind since the last one.
     Silent {
         /// Milliseconds since its last answer.
+        for_ms: u64,
+    },
+    /// The primary answers, but its commits do not complete. Only sent from feature level 8 on.
+    CannotCommit {
+        /// Milliseconds since the commits stalled.
         for_ms: u64,
     },
 }

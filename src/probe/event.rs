@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    model::{access::Access, address::Address, facts::ServerFacts, lag::Beats, server::ServerId},
+    model::{
+        access::Access, address::Address, commits::CommitQueue, facts::ServerFacts, lag::Beats,
+        server::ServerId,
+    },
     session::{MissingGrant, ReadError, SessionError},
 };
 
@@ -88,6 +91,8 @@ pub enum Outcome {
         facts: Box<ServerFacts>,
         /// What it would not say for want of a grant.
         lacking: Vec<MissingGrant>,
+        /// The sessions that were committing. Sampled only while a writable server's GTID position stands still.
+        commits: Option<CommitQueue>,
     },
     /// Its port refused the connection.
     Refused,

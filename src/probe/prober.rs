@@ -26,10 +26,12 @@ use tokio::{
 use super::{
     Command, Outcome, ProbeEvent, ProbeSettings, ProbeTarget, Silence,
     attempt::{Attempt, Finished, Over},
+    hung::HungProbes,
     pace::Pace,
+    sampler::CommitSampler,
     urgent::{Urgent, Urgents},
 };
-use crate::session::{Account, FactsReader, Session};
+use crate::session::{Account, FactsReader, Reading, Session};
 
 /// A probe without an answer for this long is told as *silent*.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
@@ -38,7 +40,7 @@ const GOODBYE_WITHIN: Duration = Duration::from_millis(200);
 enum Held {
     None,
     Idle(Session),
-    Busy { seq: u64, began: Instant, told_silent: bool, task: AbortHandle },
+    Busy { seq: u64, id: Option<u32>, began: Instant, told_silent: bool, task: AbortHandle },
 }
 
 /// A fresh attempt under way.
@@ -71,6 +73,8 @@ pub(super) struct Prober {
     fresh: Vec<Fresh>,
     seq: u64,
     urgents: Urgents,
+    hung: HungProbes,
+    sampler: CommitSampler,
 }
 
 impl Prober {
@@ -101,6 +105,8 @@ impl Prober {
             fresh: Vec::new(),
             seq: 0,
             urgents: Urgents::default(),
+            hung: HungProbes::default(),
+            sampler: CommitSampler::default(),
         }
     }
 
@@ -264,7 +270,8 @@ impl Prober {
             account: self.account.clone(),
             node: self.node,
             reader: self.reader.clone(),
-            inventory,
+            scope: self.sampler.scope(inventory),
+            hung: self.hung.clone(),
             dial_again: self.pace.dial_again(Instant::now()),
         }
     }
@@ -273,9 +280,9 @@ impl Prober {
         match std::mem::replace(&mut self.held, Held::None) {
             Held::Idle(session) => {
                 let inventory = self.pace.is_inventory_due(now);
-                let attempt = self.attempt(inventory);
+                let (attempt, id) = (self.attempt(inventory), session.id());
                 let task = attempt.start(Over::Held(session), self.done.clone());
-                self.held = Held::Busy { seq: self.seq, began: now, told_silent: false, task };
+                self.held = Held::Busy { seq: self.seq, id, began: now, told_silent: false, task };
             }
             other => self.held = other,
         }
@@ -294,7 +301,10 @@ impl Prober {
     }
 
     fn finish(&mut self, finished: Finished, now: Instant, told: &mut Vec<ProbeEvent>) {
-        let Finished { seq, fresh, inventory, began, ended, result, session, reader } = finished;
+        let Finished { seq, fresh, inventory, began, ended, result, session, reader, hung, not_hung } =
+            finished;
+        self.hung.remove(&not_hung);
+        hung.into_iter().for_each(|id| self.hung.add(id));
         let known = match fresh {
             true => self.fresh.iter().any(|f| f.seq == seq),
             false => matches!(self.held, Held::Busy { seq: held, .. } if held == seq),
@@ -312,7 +322,11 @@ impl Prober {
             }
         }
         let outcome = match result {
-            Ok(reading) => Outcome::Answered { facts: Box::new(reading.facts), lacking: reading.lacking },
+            Ok(reading) => {
+                self.sampler.record(&reading);
+                let Reading { facts, lacking, commits } = reading;
+                Outcome::Answered { facts: Box::new(facts), lacking, commits }
+            }
             Err(error) => error.into(),
         };
         match &outcome {
@@ -352,11 +366,12 @@ impl Prober {
 
     /// The held probe has just become late.
     fn silence(&mut self, now: Instant) -> Option<ProbeEvent> {
-        let Held::Busy { seq, began, told_silent, .. } = &mut self.held else { return None };
+        let Held::Busy { seq, id, began, told_silent, .. } = &mut self.held else { return None };
         if *told_silent || now < *began + SILENT_AFTER {
             return None;
         }
         *told_silent = true;
+        id.iter().for_each(|id| self.hung.add(*id));
         let (seq, began) = (*seq, *began);
         self.pace.hurry(now);
         let why = format!("no answer within {} ms", SILENT_AFTER.as_millis());

@@ -19,15 +19,16 @@ use self::scene::{Scene, Weight};
 use crate::{
     core::{
         analysis::{
-            Finding, Verdict, ailing,
+            Code, Finding, Verdict, ailing,
             observation::AttemptEnd,
             problem::{self, View},
         },
-        replicated::State,
+        replicated::{State, state::DESIRED_STATE_LEVEL},
         structure::Cluster,
     },
     mistake::{Mistake, planted},
     model::{
+        commits::CommitQueue,
         facts::ServerFacts,
         server::{ClusterId, ServerId},
     },
@@ -165,7 +166,7 @@ impl Observer {
 
     // ---- Probes.
 
-    fn probe_ended(&mut self, event: ProbeEvent) {
+    fn probe_ended(&mut self, mut event: ProbeEvent) {
         let Some(server) = event.server else { return };
         let Some(id) = self.homes.get(&server).cloned() else { return };
         if let Outcome::Inspected(access) = event.outcome {
@@ -180,7 +181,11 @@ impl Observer {
             return scene.lags.hear(&server, is_primary, said, at_ms);
         }
         let began_ms = self.tools.now_ms().saturating_sub(event.began.elapsed().as_millis() as u64);
-        self.take_in(&id, &server, (began_ms, at_ms), outcome(event.outcome, event.fresh));
+        let commits = match &mut event.outcome {
+            Outcome::Answered { commits, .. } => commits.take(),
+            _ => None,
+        };
+        self.take_in(&id, &server, (began_ms, at_ms), outcome(event.outcome, event.fresh), commits.as_ref());
         let Some(scene) = self.scenes.get(&id) else { return };
         self.tell_answered(scene, &server);
         match scene.primary.as_ref() == Some(&server) {
@@ -200,6 +205,7 @@ impl Observer {
         server: &ServerId,
         (began_ms, at_ms): (u64, u64),
         (end, facts): (AttemptEnd, Option<Box<ServerFacts>>),
+        commits: Option<&CommitQueue>,
     ) {
         let Some(scene) = self.scenes.get_mut(id) else { return };
         let (Some(watched), Some(seen)) = (scene.servers.get_mut(server), scene.observations.get_mut(server))
@@ -229,6 +235,7 @@ impl Observer {
             // A fence, a promotion, another source: whoever looks is not shown for a while what was before.
             scene.published_ms = None;
         }
+        let position_moved = facts.as_ref().map(|f| &f.executed) != seen.facts.as_ref().map(|f| &f.executed);
         let receiver = self.tools.read(|state| {
             let channel = facts.as_ref().and_then(|facts| {
                 let cluster = state.clusters.get(id)?;
@@ -240,7 +247,15 @@ impl Observer {
         });
         if let (Some((_, AttemptEnd::Answered)), Some(facts)) = (&seen.last_attempt, facts) {
             watched.watch.asked_ms = Some(began_ms);
+            seen.pending_commits.record(commits, position_moved, at_ms);
             scene.follow_life(server, &facts, receiver, (began_ms, at_ms));
+            self.tools.read(|state| {
+                state
+                    .clusters
+                    .get(id)
+                    .into_iter()
+                    .for_each(|c| scene.compare_with_upstream(c, server, at_ms));
+            });
         }
     }
 
@@ -317,9 +332,17 @@ impl Observer {
 
     /// This node's word on a cluster's primary, with the epoch and the server it is about.
     fn finding(&self, id: &ClusterId) -> Option<(u64, ServerId, Finding)> {
+        let level = self.tools.read(|state| state.feature_level);
         self.with_view(id, self.tools.now_ms(), |view| {
             let subject = view.cluster.primary.clone()?;
-            Some((view.cluster.epoch, subject, problem::finding(view)))
+            let finding = match problem::finding(view) {
+                // Nodes of the previous release cannot read this verdict. The problem is shown all the same.
+                Finding::Failure { code: Code::PrimaryCannotCommit, .. } if level < DESIRED_STATE_LEVEL => {
+                    Finding::Healthy
+                }
+                finding => finding,
+            };
+            Some((view.cluster.epoch, subject, finding))
         })?
     }
 

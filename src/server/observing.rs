@@ -94,7 +94,10 @@ async fn agreed(node: &dyn Backend, cluster: &Cluster) -> Option<Code> {
     let verdicts = node.dated_verdicts(&cluster.id).await;
     look(node, |state| {
         let question = state.question(&cluster.id, cluster.epoch, cluster.primary.as_ref()?);
-        agreement::agree(&question, &verdicts).ok().map(|agreed| agreed.code)
+        let agreed = agreement::agree(&question, &verdicts).ok()?;
+        let stalled_for_ms = state.policy_of(&cluster.id).failover_stalled_commits_ms;
+        agreement::is_failover_due(&agreed, state.voters.len(), &verdicts, stalled_for_ms)
+            .then_some(agreed.code)
     })
 }
 

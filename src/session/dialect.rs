@@ -101,6 +101,10 @@ pub(crate) enum Part {
     Alliance,
     /// Executor sessions of nodes, by their connection attributes (MySQL).
     Keepers,
+    /// Sessions that are committing.
+    Commits,
+    /// The sizes of open transactions.
+    Transactions,
 }
 
 /// Asks which optional variables a server has. `SHOW` gives no error for those it does not.

@@ -3,6 +3,7 @@
 mod alliance;
 mod binlog_server;
 mod channels;
+mod commits;
 mod parse;
 mod recorded;
 pub(crate) mod routine;
@@ -16,7 +17,7 @@ use super::{
     dialect::{ASK_PROFILE, Part, Profile},
     grants::lacks_privilege,
 };
-use crate::model::facts::ServerFacts;
+use crate::model::{commits::CommitQueue, facts::ServerFacts};
 
 #[doc(hidden)]
 pub use self::recorded::parse_recorded;
@@ -28,6 +29,19 @@ pub struct Reading {
     pub facts: ServerFacts,
     /// Parts that could not be read for want of a privilege; their fields are `None`.
     pub lacking: Vec<MissingGrant>,
+    /// The sessions that were committing, if the reading sampled them.
+    pub commits: Option<CommitQueue>,
+}
+
+/// The optional parts of a reading.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Scope {
+    /// The replicas, dump threads, durability settings and the rest of an inventory.
+    pub(crate) inventory: bool,
+    /// The sessions that are committing.
+    pub(crate) commits: bool,
+    /// The sizes of their transactions.
+    pub(crate) transaction_sizes: bool,
 }
 
 /// Why a reading failed.
@@ -113,28 +127,46 @@ impl FactsReader {
         inventory: bool,
         within: Duration,
     ) -> Result<Reading, ReadError> {
+        self.read_scope(session, Scope { inventory, ..Scope::default() }, within).await
+    }
+
+    /// Reads the facts and the optional parts in `scope`.
+    pub(crate) async fn read_scope(
+        &mut self,
+        session: &mut Session,
+        scope: Scope,
+        within: Duration,
+    ) -> Result<Reading, ReadError> {
         if session.version().is_binlog_server() {
-            return Ok(Reading { facts: binlog_server::read(session, within).await?, lacking: Vec::new() });
+            let facts = binlog_server::read(session, within).await?;
+            return Ok(Reading { facts, lacking: Vec::new(), commits: None });
         }
         let deadline = Instant::now() + within;
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut renewed = false;
-        if inventory {
+        if scope.inventory {
             // A plug-in may have been loaded since, a privilege granted.
             self.forget();
         }
         loop {
             self.prepare(session, left()).await?;
             let Some(profile) = &mut self.profile else { continue };
-            let statements = profile.statements(inventory);
+            let mut statements = profile.statements(scope.inventory);
+            if scope.commits {
+                statements.extend(commits::statements(profile, scope.transaction_sizes));
+            }
             let answer = session.run_all(&join(&statements), left()).await?;
             let Some(error) = answer.error else {
                 let facts = parse::facts(profile, &statements, &answer.sets)?;
-                return Ok(Reading { facts, lacking: self.lacking.clone() });
+                let commits = commits::read(&parse::Answers::new(profile.flavor, &statements, &answer.sets));
+                return Ok(Reading { facts, lacking: self.lacking.clone(), commits });
             };
             let Some((part, sql)) = statements.get(answer.sets.len()) else { return Err(error.into()) };
             if *part == Part::Purged {
                 // Somebody may have deleted the file by hand: the server is none the worse for it.
+                profile.without.push(*part);
+            } else if matches!(part, Part::Commits | Part::Transactions) {
+                // The facts do not depend on these, and the inventory reports a missing PROCESS privilege.
                 profile.without.push(*part);
             } else if lacks_privilege(&error) {
                 let missing = MissingGrant::of(profile.flavor, *part, sql, &error, &self.user);

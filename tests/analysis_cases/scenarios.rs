@@ -14,8 +14,8 @@
 //! ```
 //! Times are milliseconds ago. Words of a server: `answered never watched waiting pause` and how the last attempt
 //! ended: `refused shutting_down too_many silent greeted closed login_failed wrong failed`; of a primary: `connections
-//! read_only super_read_only offline`; of any: `executed received`, by who wrote it (`r1:1-5` is `r1`'s, several
-//! joined by `+`), `marked` with a cluster's id, `galera`; of a replica: `running connecting stopped error heard noticed lost heartbeat
+//! read_only super_read_only offline committing awaiting_ack`; of any: `executed received`, by who wrote it (`r1:1-5` is `r1`'s, several
+//! joined by `+`), `marked` with a cluster's id, `galera`; of a replica: `running connecting stopped error heard noticed lost idle missing heartbeat
 //! heartbeat_age applier_stopped applier_error lag delay from elsewhere`; what was tried there: see `access`, semi-sync and settings: see `suits`; of a member: `writable
 //! downtime quarantined replaced unseen`, `order` with its cause.
 
@@ -23,13 +23,14 @@ use std::fs;
 
 use quorate::{
     core::{
-        analysis::{Code, Finding, observation::AttemptEnd},
+        analysis::{Code, Finding, observation::AttemptEnd, receiver::ReceiverIdle},
         refusal::Refusal,
         structure::MemberState,
     },
     model::{
         address::Address,
         claim::Claim,
+        commits::{CommitQueue, CommittingSession},
         facts::Receiver,
         gtid::GtidSet,
         policy::{Ackers, OnWritableReplica},
@@ -173,6 +174,9 @@ fn of_cluster(fleet: &mut Fleet, word: &str, value: &str) {
             let (event, why) = (EventId { index: 7, part: 0 }, "exit status 1".to_owned());
             fleet.cluster.untold.insert(value.into(), Untold { event, why });
         }
+        "policy.failover_stalled_commits_ms" => {
+            fleet.policy.failover_stalled_commits_ms = number(word, value)
+        }
         "policy.silence_ms" => fleet.policy.silence_ms = number(word, value),
         "policy.soft_confirm_for_ms" => fleet.policy.soft_confirm_for_ms = number(word, value),
         "policy.hard_confirm_for_ms" => fleet.policy.hard_confirm_for_ms = number(word, value),
@@ -212,6 +216,28 @@ fn of_server(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
         "heard" => fleet.observation(name).source_heard_ms = Some(ago(number(word, value))),
         "noticed" => fleet.observation(name).source_noticed_ms = Some(ago(number(word, value))),
         "lost" => fleet.observation(name).source_lost_ms = Some(ago(number(word, value))),
+        "idle" => {
+            let idle = ReceiverIdle { since_ms: ago(number(word, value)), missing_since_ms: None };
+            fleet.observation(name).receiver_idle = Some(idle);
+            fleet.channel(name).heartbeats = Some(1);
+        }
+        "missing" => {
+            let idle = fleet.observation(name).receiver_idle.as_mut().expect("`idle` comes first");
+            idle.missing_since_ms = Some(ago(number(word, value)));
+        }
+        "committing" | "awaiting_ack" => {
+            let for_ms = number(word, value);
+            let session = CommittingSession {
+                id: 7,
+                statement_s: for_ms / 1_000,
+                waits_for_space: false,
+                transaction: None,
+            };
+            let queue = CommitQueue { sessions: vec![session], is_held_back: word == "awaiting_ack" };
+            for at_ms in [ago(for_ms), ago(0)] {
+                fleet.observation(name).pending_commits.record(Some(&queue), false, at_ms);
+            }
+        }
         "downtime" => fleet.downtime(name),
         "quarantined" => {
             state(fleet, MemberState::Quarantined { errant: "x:1".into(), why: "returned".into() });

@@ -539,9 +539,11 @@ fn read(answer: Result<Answer, String>) -> Outcome {
         Err(why) => Outcome::Closed(why),
         Ok(Answer { error: Some(error), .. }) => Outcome::Failed(error.message),
         Ok(answer) => match answer.replies.into_iter().next() {
-            Some(Reply::Facts(facts)) => {
-                Outcome::Answered { facts: Box::new(Arc::unwrap_or_clone(facts)), lacking: Vec::new() }
-            }
+            Some(Reply::Facts(facts)) => Outcome::Answered {
+                facts: Box::new(Arc::unwrap_or_clone(facts)),
+                lacking: Vec::new(),
+                commits: None,
+            },
             other => Outcome::Failed(format!("{other:?} instead of facts")),
         },
     }

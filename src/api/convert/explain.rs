@@ -38,6 +38,7 @@ pub fn node_word(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::W
             witness.primary = match &evidence.primary {
                 PrimarySign::Gone { how } => how.clone(),
                 PrimarySign::Silent { for_ms } => format!("silent for {for_ms} ms"),
+                PrimarySign::CannotCommit { for_ms } => format!("commits stalled for {for_ms} ms"),
             };
             let signs = evidence.replicas.iter();
             witness.replicas = signs

@@ -181,3 +181,26 @@ fn a_failure_is_over_when_a_majority_freshly_calls_the_primary_healthy() {
     later.verdict.epoch = 5;
     assert!(!is_over(&[healthy(1), later]), "of another epoch");
 }
+
+fn stalled(for_ms: u64) -> Finding {
+    let Finding::Failure { class, evidence, .. } = failure(false, false) else { unreachable!() };
+    let evidence = Evidence { primary: PrimarySign::CannotCommit { for_ms }, ..evidence };
+    Finding::Failure { class, code: Code::PrimaryCannotCommit, evidence }
+}
+
+#[test]
+fn stalled_commits_start_a_failover_once_a_majority_has_seen_them_for_the_delay() {
+    let verdicts = [says(1, stalled(20_000)), says(2, stalled(14_000)), says(3, Finding::Healthy)];
+    let agreed = judge(&verdicts).unwrap();
+    assert_eq!((agreed.class, agreed.code), (Class::Primary, Code::PrimaryCannotCommit));
+    let due = [0, 14_000, 15_000].map(|delay_ms| is_failover_due(&agreed, 3, &verdicts, delay_ms));
+    assert_eq!(due, [false, true, false]);
+}
+
+#[test]
+fn a_node_that_sees_stalled_commits_does_not_help_to_call_the_primary_dead() {
+    let silent = |node| says(node, failure(false, true));
+    assert!(matches!(judge(&[says(1, stalled(3_000)), silent(2)]), Err(Refusal::NoMajority { have: 1, .. })));
+    let all = [says(1, stalled(3_000)), silent(2), silent(3)];
+    assert!(matches!(judge(&all), Err(Refusal::StillAnswers { node: 1, .. })));
+}

@@ -3,6 +3,7 @@
 
 use super::{
     Evidence, PrimarySign, ReplicaSign,
+    commit_stall::CommitStall,
     observation::{AttemptEnd, Observation},
     orchestrator::Below,
     problem::View,
@@ -65,6 +66,8 @@ pub struct Derived<'a> {
     pub recent_pause_ms: u64,
     /// Its facts, where it answers.
     pub facts: Option<&'a ServerFacts>,
+    /// Its stalled commits, if it answers and has any.
+    pub commit_stall: Option<CommitStall>,
     /// Its direct replicas in service. Those quarantined or replaced are left out, and those in downtime, unless the primary does not
     /// answer and no other can say anything of it: one of them is promoted then, as a last resort. Where none answers, those of
     /// theirs that have lost them follow.
@@ -113,6 +116,7 @@ impl<'a> Derived<'a> {
             silent_ms,
             recent_pause_ms: seen.and_then(|o| o.recent_pause_ms).unwrap_or(0),
             facts: seen.filter(|_| reach == Reach::Answering).and_then(|o| o.facts.as_deref()),
+            commit_stall: seen.filter(|_| reach == Reach::Answering).and_then(|o| o.pending_commits.stall()),
             replicas,
             reach,
             heard_by_any,
@@ -202,8 +206,9 @@ impl<'a> Derived<'a> {
     /// The evidence as it goes into the log.
     pub fn evidence(&self, text: String) -> Evidence {
         let for_ms = self.silent_ms.unwrap_or(0);
-        let primary = match &self.reach {
-            Reach::Gone { how } => PrimarySign::Gone { how: how.clone() },
+        let primary = match (&self.reach, self.commit_stall) {
+            (_, Some(stall)) => PrimarySign::CannotCommit { for_ms: stall.for_ms },
+            (Reach::Gone { how }, _) => PrimarySign::Gone { how: how.clone() },
             _ => PrimarySign::Silent { for_ms },
         };
         Evidence {
@@ -239,10 +244,14 @@ fn second_tier<'a>(
     if receives { Vec::new() } else { all }
 }
 
-/// Whether the primary answers this node. Mostly it does, and then its replicas need not be heard.
-pub(super) fn answers(view: &View<'_>) -> bool {
+/// Returns whether the primary answers this node and its commits are not stalled. That is the usual case, in which its replicas
+/// need not be judged.
+pub(super) fn answers_and_commits(view: &View<'_>) -> bool {
     let primary = view.cluster.primary_member();
-    primary.is_some_and(|primary| Appearance::of(view, primary).reach == Reach::Answering)
+    primary.is_some_and(|primary| {
+        let Appearance { seen, reach, .. } = Appearance::of(view, primary);
+        reach == Reach::Answering && seen.is_none_or(|seen| seen.pending_commits.stall().is_none())
+    })
 }
 
 /// The primary as it appears to this node, by what was seen of itself alone.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{access::Access, boot::BootObservation, facts::ServerFacts};
+use super::{commit_stall::PendingCommits, receiver::ReceiverIdle};
+use crate::model::{access::Access, boot::BootObservation, facts::ServerFacts, gtid::GtidSet};
 
 /// How an attempt to probe a server ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,4 +71,21 @@ pub struct Observation {
     pub access: Option<Arc<Access>>,
     /// The first reading of the server's current run.
     pub boot: Option<BootObservation>,
+    /// The last change of the server's GTID position that this node saw.
+    pub last_advance: Option<Advance>,
+    /// The commits that were under way at the last probe.
+    pub pending_commits: PendingCommits,
+    /// Since when every probe has found a commit waiting for a semi-sync acknowledgement, at the same GTID position.
+    pub ack_wait_since_ms: Option<u64>,
+    /// Since when the running receiver has got nothing.
+    pub receiver_idle: Option<ReceiverIdle>,
+}
+
+/// A change of a server's GTID position between two probes.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Advance {
+    /// When the second probe ended.
+    pub at_ms: u64,
+    /// The transactions that were added. On MariaDB, the last one of each domain.
+    pub added: GtidSet,
 }

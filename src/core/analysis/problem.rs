@@ -88,7 +88,7 @@ pub fn of_primary(view: &View<'_>) -> Vec<Problem> {
 /// This node's word on the primary. A failure that needs a repair is only named by a node that holds a fresh result,
 /// *unreachable* included, for each member.
 pub fn finding(view: &View<'_>) -> Finding {
-    if derive::answers(view) {
+    if derive::answers_and_commits(view) {
         return Finding::Healthy;
     }
     let Some(derived) = Derived::of(view) else {
@@ -147,12 +147,14 @@ fn first_failure(derived: &Derived<'_>) -> Option<&'static Row> {
 fn problem(row: &Row, derived: &Derived<'_>) -> Problem {
     let text = (row.says)(derived);
     let evidence = (derived.reach != Reach::Answering).then(|| derived.evidence(text.clone()));
+    let is_only_reported =
+        row.code == Code::PrimaryCannotCommit && derived.policy.failover_stalled_commits_ms == 0;
     Problem {
         code: row.code,
         orchestrator: orchestrator::name(row.code, &derived.below()),
         class: row.class,
         severity: row.severity,
-        repair: row.repair,
+        repair: if is_only_reported { Repair::Nothing } else { row.repair },
         subject: derived.primary.server.clone(),
         address: derived.primary.address.clone(),
         needs_witness: derived.needs_witness(),

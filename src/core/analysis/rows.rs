@@ -2,7 +2,7 @@
 //! `STRUCTURE_ROWS` that applies is added to it. Predicates look at derived facts and have no side effects.
 
 use super::{
-    Class, Code, Repair, ReplicaSign, Severity,
+    Class, Code, Repair, ReplicaSign, Severity, commit_stall,
     derive::{Derived, Reach},
     members, sentences,
 };
@@ -29,6 +29,16 @@ pub struct Row {
 
 /// Failures. Order matters only between rows that can apply together, and is said where it does.
 pub const ROWS: &[Row] = &[
+    // Before `SaturatedPrimary`: clients that wait for their commits soon use up the connections.
+    Row {
+        code: Code::PrimaryCannotCommit,
+        class: Class::Primary,
+        severity: Severity::Critical,
+        repair: Repair::ReplacePrimary,
+        describes: "the primary answers queries, but its commits do not complete",
+        applies: |d| d.commit_stall.is_some(),
+        says: commit_stall::describe,
+    },
     // The server answers, though not with what was asked: never death. These three exclude each other.
     Row {
         code: Code::PrimaryIdentityChanged,
@@ -289,11 +299,12 @@ mod tests {
         }
     }
 
-    /// A verdict goes into the log, and nodes of the first release must be able to read it.
+    /// A verdict goes into the log, and nodes of the first release must be able to read it. The observer withholds
+    /// `PrimaryCannotCommit` below the feature level that added it.
     #[test]
     fn verdicts_name_the_codes_of_the_first_release_only() {
         let known = &Code::ALL[..15];
         assert_eq!(known.last(), Some(&Code::ReplicaLostItsOwn));
-        assert!(ROWS.iter().all(|row| known.contains(&row.code)));
+        assert!(ROWS.iter().all(|row| known.contains(&row.code) || row.code == Code::PrimaryCannotCommit));
     }
 }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     core::structure::{Member, MemberState},
-    model::{facts::Receiver, server::ServerId},
+    model::server::ServerId,
 };
 
 /// Members that are not the primary, have replicas, do not answer, and send to none of those either.
@@ -18,19 +18,17 @@ pub fn dead(view: &View<'_>) -> BTreeSet<ServerId> {
 }
 
 fn is_dead(view: &View<'_>, member: &Member) -> bool {
-    let mut replicas = view.cluster.replicas_of(&member.server).peekable();
-    if view.cluster.primary.as_ref() == Some(&member.server) || replicas.peek().is_none() {
+    let mut replicas = view.cluster.replicas_of(&member.server);
+    if view.cluster.primary.as_ref() == Some(&member.server) || replicas.next().is_none() {
         return false;
     }
     let server = Server::of(view, None, member);
     // A standing order on it waits until it is heard of, and its replicas need not.
-    let is_left_alone =
-        server.downtime.is_some() || server.recovery_runs || member.state != MemberState::Normal;
+    // Downtime is about the source alone: its replicas still need transactions.
+    let is_left_alone = server.recovery_runs || member.state != MemberState::Normal;
     if is_left_alone || !matches!(server.presence, Presence::Away { .. }) {
         return false;
     }
     // Who still receives from it proves that it lives; who does not answer proves nothing.
-    let mut heard =
-        replicas.map(|replica| Server::of(view, None, replica)).filter(|s| s.facts.is_some()).peekable();
-    heard.peek().is_some() && heard.all(|s| s.channel.is_none_or(|c| c.receiver != Receiver::Running))
+    !server.followers.is_empty() && server.receiving() == 0
 }

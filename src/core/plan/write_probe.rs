@@ -1,8 +1,172 @@
 //! Decides whether the leader may commit a probe write on a primary.
 
-use crate::core::analysis::problem::View;
+use crate::{
+    core::analysis::{members::server::Server, problem::View, receiver},
+    model::facts::{Receiver, ServerFacts},
+};
 
 /// Returns whether a probe write is needed and safe now. The reconciler spaces the writes by `write_probe_interval_ms`.
-pub fn is_wanted(_view: &View<'_>) -> bool {
-    false
+///
+/// A write that no replica receives would be an errant transaction after a failover, and a write that too few replicas
+/// acknowledge would hang. So the primary is only probed while its replicas are seen to receive.
+pub fn is_wanted(view: &View<'_>) -> bool {
+    let interval_ms = view.policy.write_probe_interval_ms;
+    let Some(member) = view.cluster.primary_member().filter(|_| interval_ms > 0) else { return false };
+    let primary = Server::of(view, None, member);
+    let (Some(facts), Some(seen)) = (primary.facts, view.observations.get(&member.server)) else {
+        return false;
+    };
+    let is_left_alone = view.recoveries_running
+        || !view.moving.is_empty()
+        || primary.downtime.is_some()
+        || view.cluster.recoveries.observe;
+    // Half an interval, because the previous probe write moved the position as well.
+    let moved_ms = seen.last_advance.as_ref().map(|advance| advance.at_ms).or(seen.watched_since_ms);
+    let is_idle = moved_ms.is_some_and(|at| view.now_ms.saturating_sub(at) >= interval_ms / 2);
+    let answers_promptly = seen
+        .answered_ms
+        .is_some_and(|at| view.now_ms.saturating_sub(at) < 2 * view.policy.primary_probe_interval_ms);
+    !is_left_alone
+        && is_idle
+        && answers_promptly
+        && seen.pending_commits.stall().is_none()
+        && takes_probe_writes(facts)
+        && has_enough_receivers(view, &primary, facts)
+}
+
+/// The write tests `@@read_only`. With `binlog_format=STATEMENT` the server would log a warning about that each time.
+fn takes_probe_writes(facts: &ServerFacts) -> bool {
+    let by_statement =
+        facts.binlog_format.as_deref().is_some_and(|format| format.eq_ignore_ascii_case("STATEMENT"));
+    facts.writable() && facts.gtid_on && facts.log_bin && facts.alliance.is_none() && !by_statement
+}
+
+fn has_enough_receivers(view: &View<'_>, primary: &Server<'_>, facts: &ServerFacts) -> bool {
+    let receivers: Vec<&ServerFacts> = view
+        .cluster
+        .replicas_of(&primary.member.server)
+        .filter_map(|member| {
+            let replica = Server::of(view, None, member);
+            let channel = replica.channel.filter(|channel| channel.receiver == Receiver::Running)?;
+            let is_silent =
+                receiver::silent_for_ms(view.observations.get(&member.server)?, channel).is_some();
+            replica.facts.filter(|_| !is_silent)
+        })
+        .collect();
+    let semi_sync = &facts.semi_sync;
+    if semi_sync.source_enabled != Some(true) {
+        return !receivers.is_empty();
+    }
+    let needed = semi_sync.source_wait_for.unwrap_or(1);
+    let ackers = receivers.iter().filter(|replica| replica.semi_sync.replica_status == Some(true)).count();
+    ackers >= needed as usize
+        && semi_sync.source_clients >= Some(needed)
+        && semi_sync.source_waiting.unwrap_or(0) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        collections::{BTreeMap, BTreeSet},
+        sync::Arc,
+    };
+
+    use super::*;
+    use crate::{
+        core::{
+            analysis::{
+                observation::{Advance, AttemptEnd, Observation},
+                receiver::ReceiverIdle,
+            },
+            samples::{self, id},
+            structure::Pause,
+        },
+        model::{
+            policy::Policy,
+            server::{Flavor, ServerId},
+        },
+    };
+
+    const NOW_MS: u64 = 100_000;
+
+    /// An idle primary with one replica.
+    #[derive(Default)]
+    struct Case {
+        observations: BTreeMap<ServerId, Observation>,
+        policy: Policy,
+        downtimes: BTreeMap<ServerId, Pause>,
+        moving: BTreeSet<ServerId>,
+        recovery: bool,
+    }
+
+    impl Case {
+        fn seen(&mut self, n: u32) -> &mut Observation {
+            self.observations.entry(id(n)).or_default()
+        }
+
+        fn facts(&mut self, n: u32) -> &mut ServerFacts {
+            Arc::make_mut(
+                self.seen(n).facts.get_or_insert_with(|| Arc::new(samples::facts(Flavor::MySql, n))),
+            )
+        }
+
+        fn semi_sync(&mut self, needed: u32, waiting: u32) {
+            let source = &mut self.facts(1).semi_sync;
+            (source.source_enabled, source.source_clients) = (Some(true), Some(1));
+            (source.source_wait_for, source.source_waiting) = (Some(needed), Some(waiting));
+            self.facts(2).semi_sync.replica_status = Some(true);
+        }
+    }
+
+    fn wanted(change: fn(&mut Case)) -> bool {
+        let mut case = Case::default();
+        for n in [1, 2] {
+            case.facts(n);
+            let seen = case.seen(n);
+            (seen.watched_since_ms, seen.answered_ms) = (Some(0), Some(NOW_MS));
+            seen.last_attempt = Some((NOW_MS, AttemptEnd::Answered));
+        }
+        change(&mut case);
+        is_wanted(&View {
+            cluster: &samples::cluster(Flavor::MySql, 2),
+            observations: &case.observations,
+            policy: &case.policy,
+            downtimes: &case.downtimes,
+            orders: &BTreeMap::new(),
+            now_ms: NOW_MS,
+            urgent_round_done_ms: None,
+            recoveries_running: case.recovery,
+            moving: &case.moving,
+        })
+    }
+
+    #[test]
+    fn only_an_idle_primary_is_probed() {
+        assert!(wanted(|_| {}));
+        assert!(!wanted(|case| case.policy.write_probe_interval_ms = 0));
+        assert!(!wanted(
+            |case| case.seen(1).last_advance = Some(Advance { at_ms: NOW_MS - 100, added: samples::set("") })
+        ));
+        assert!(!wanted(|case| case.seen(1).answered_ms = Some(NOW_MS - 600)), "it may be frozen");
+        assert!(!wanted(|case| case.facts(1).read_only = true));
+    }
+
+    #[test]
+    fn nothing_is_written_during_other_work() {
+        assert!(!wanted(|case| case.recovery = true));
+        assert!(!wanted(|case| case.moving = [id(2)].into()));
+        assert!(!wanted(|case| {
+            case.downtimes.insert(id(1), Pause { by: String::new(), why: String::new(), until_ms: u64::MAX });
+        }));
+    }
+
+    #[test]
+    fn nothing_is_written_that_would_not_be_received_or_acknowledged() {
+        assert!(!wanted(|case| case.facts(2).channels[0].receiver = Receiver::Connecting));
+        assert!(!wanted(|case| case.seen(2).receiver_idle =
+            Some(ReceiverIdle { since_ms: NOW_MS - 2_000, missing_since_ms: None })));
+        assert!(wanted(|case| case.semi_sync(1, 0)));
+        assert!(!wanted(|case| case.semi_sync(2, 0)));
+        assert!(!wanted(|case| case.semi_sync(1, 1)));
+    }
 }

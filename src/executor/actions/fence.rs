@@ -6,9 +6,11 @@ use super::{
     events,
     semi_sync::{check_acks, enabling, guard_against_waiting, source_names, with_source},
     sessions::{self, Client},
+    write_probe,
 };
 use crate::{
     core::{
+        analysis::commit_stall::FENCE_WAS_BLOCKED,
         plan::marks,
         step::{StepEnd, StepReport},
     },
@@ -156,7 +158,7 @@ pub(super) async fn fence(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
             true
         }
         Err(Stopped::At(_, error)) if error.code() == Some(LOCK_WAIT_OVER) => {
-            run.note(format!("read-only was blocked: {error}"));
+            run.note(format!("{FENCE_WAS_BLOCKED}: {error}"));
             false
         }
         Err(stopped) => return Err(run.ended(stopped)),
@@ -186,6 +188,7 @@ async fn cut_off_mysql(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
     run.change_all(&["SET GLOBAL offline_mode=ON".to_owned()]).await?;
     run.note("offline_mode is on until the server is rejoined or unfenced");
     let killed = see_clients_killed(run).await?;
+    write_probe::kill_hung(run).await?;
     let mut statements = Vec::new();
     if let Some(names) = run.profile()?.semi_source {
         statements.push(format!("SET GLOBAL {}_enabled=OFF", names.source()));
@@ -212,6 +215,7 @@ async fn cut_off_mariadb(run: &mut Run<'_>, mut everybody: bool) -> Result<StepE
         let clients = sessions::clients(run).await?;
         let chosen = |client: &Client| !client.is_killed() && (everybody || client.is_writer());
         killed += sessions::kill(run, &sessions::ids(&clients, chosen)).await?.done;
+        write_probe::kill_hung(run).await?;
         match run.change_and_ask_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &questions).await {
             Ok((after, answers)) if is_fenced(&after) => {
                 hold_the_rest(run, &after, &answers, false).await?;

@@ -1,12 +1,19 @@
-//! The probe write that shows whether an idle primary can commit.
+//! The probe write as the executor's main session sees it. The write itself is in `executor::write_probe`.
 
+use super::sessions;
 use crate::{
     core::step::StepEnd,
-    executor::batch::{Run, done},
+    executor::{batch::Run, write_probe::LOCK},
 };
 
-/// Commits one write in the schema `quorate`.
+/// Refuses to write in the executor's main session, where a write that hangs would block every other step.
 pub(super) async fn write(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
-    let write = "UPDATE quorate.verified_write SET at=NOW(6) WHERE @@read_only=0 LIMIT 1".to_owned();
-    Ok(done(run.change_all(&[write]).await?))
+    Err(run.refuse("a probe write runs in a session of its own"))
+}
+
+/// Kills a probe write that hangs. It would hold off `read_only`, and commit as an errant transaction once the disk has space.
+pub(super) async fn kill_hung(run: &mut Run<'_>) -> Result<(), StepEnd> {
+    let sets = run.ask(&format!("SELECT IS_USED_LOCK('{LOCK}') AS id")).await?;
+    let holder: Option<u64> = sets.first().and_then(|set| set.first()?.number("id"));
+    sessions::kill(run, holder.as_slice()).await.map(drop)
 }

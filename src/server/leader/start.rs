@@ -6,7 +6,7 @@ use super::{Asked, Leader, Message, Proposed, StartError};
 use crate::{
     core::{
         agreement::{self, Agreed, DatedVerdict},
-        analysis::{Finding, Repair, Verdict, rows},
+        analysis::{Code, Finding, Repair, Verdict, rows},
         plan::revoked,
         refusal::Refusal,
         replicated::{Change, Kind, Outcome, State, command::StartRecovery},
@@ -31,7 +31,10 @@ impl Leader {
         if verdict.finding == Finding::Healthy {
             self.primary_answers(&cluster, &format!("node {}", verdict.node));
         }
-        let failing = verdict.failure().is_some_and(|(_, code, _)| rows::repair(code) != Repair::Nothing);
+        // An urgent round shows whether the primary answers. One whose commits are stalled does.
+        let failing = verdict.failure().is_some_and(|(_, code, _)| {
+            rows::repair(code) != Repair::Nothing && code != Code::PrimaryCannotCommit
+        });
         let unproven = verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness);
         self.gathered.take(verdict, judged_ms);
         self.start_if_agreed(&cluster);
@@ -106,6 +109,10 @@ impl Leader {
             let cluster = state.clusters.get(id)?;
             let question = state.question(id, cluster.epoch, cluster.primary.as_ref()?);
             let agreed = agreement::agree(&question, dated_verdicts).ok()?;
+            let stalled_for_ms = state.policy_of(id).failover_stalled_commits_ms;
+            if !agreement::is_failover_due(&agreed, state.voters.len(), dated_verdicts, stalled_for_ms) {
+                return None;
+            }
             let gate = state.automatic_pause(cluster).or_else(|| state.automatic_rate(cluster, agreed.class));
             Some((cluster.clone(), agreed, gate))
         })
@@ -169,7 +176,7 @@ impl Leader {
         if self.gathered.rounds.get(id).is_some_and(|since| now.saturating_sub(*since) < ROUND_PAUSE_MS) {
             return;
         }
-        let bound_ms = self.tools.read(|state| state.policy.urgent_round_ms);
+        let bound_ms = self.tools.read(|state| state.policy_of(id).urgent_round_ms);
         let busy_until = now + bound_ms;
         self.gathered.rounds.insert(id.clone(), busy_until);
         for node in self.tools.ports.log.membership().voters {

@@ -20,6 +20,7 @@ use crate::{
             lag::Lags,
             observation::{AttemptEnd, Observation},
             problem::{NOBODY, View},
+            receiver,
         },
         plan::choose::Sets,
         replicated::{Operation, State},
@@ -263,6 +264,20 @@ impl Scene {
                 }
             }
         }
+    }
+
+    /// Records whether a replica that has just answered lacks transactions that it should have received.
+    pub fn compare_with_upstream(&mut self, cluster: &Cluster, server: &ServerId, at_ms: u64) {
+        let idle = self.observations.get(server).and_then(|seen| seen.receiver_idle);
+        // A receiver that has just got something needs no comparison.
+        let (Some(mut idle), Some(member)) =
+            (idle.filter(|idle| idle.since_ms < at_ms), cluster.members.get(server))
+        else {
+            return;
+        };
+        let is_missing = receiver::misses_transactions(cluster, &self.observations, member);
+        idle.missing_since_ms = is_missing.then(|| idle.missing_since_ms.unwrap_or(at_ms));
+        self.observations.entry(server.clone()).and_modify(|seen| seen.receiver_idle = Some(idle));
     }
 
     /// What was seen of the primary.

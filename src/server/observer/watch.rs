@@ -6,7 +6,8 @@ use super::life::{Life, Part};
 use crate::{
     core::{
         analysis::{
-            observation::{AttemptEnd, Observation},
+            observation::{Advance, AttemptEnd, Observation},
+            receiver::ReceiverIdle,
             replica_sign::is_connection_error,
         },
         plan::marks::Remembered,
@@ -144,6 +145,14 @@ impl Watch {
         }
         self.hear_source(seen, at_ms, channel);
         self.raise_high_water(&facts);
+        if let Some(before) = seen.facts.as_ref().filter(|before| before.executed != facts.executed) {
+            seen.ack_wait_since_ms = None;
+            let is_comparable = before.executed.flavor() == facts.executed.flavor();
+            let added = is_comparable.then(|| facts.executed.position().subtract(&before.executed));
+            seen.last_advance = added.map(|added| Advance { at_ms, added });
+        }
+        let awaits_ack = facts.semi_sync.source_waiting > Some(0);
+        seen.ack_wait_since_ms = awaits_ack.then(|| seen.ack_wait_since_ms.unwrap_or(at_ms));
         seen.boot = BootObservation::update(seen.boot, seen.facts.as_deref(), &facts);
         seen.answered_ms = Some(at_ms);
         seen.facts = Some(facts);
@@ -160,10 +169,14 @@ impl Watch {
             seen.source_heard_ms = None;
             seen.source_noticed_ms = None;
             seen.source_lost_ms = None;
+            seen.receiver_idle = None;
             self.last_heard = None;
         }
         let Some(channel) = channel else { return };
         let moved = self.last_heard.as_ref().is_some_and(|heard| heard.moved(channel));
+        let idle = seen.receiver_idle.filter(|_| !moved);
+        let idle = idle.unwrap_or(ReceiverIdle { since_ms: at_ms, missing_since_ms: None });
+        seen.receiver_idle = (channel.receiver == Receiver::Running).then_some(idle);
         if channel.receiver == Receiver::Running {
             seen.source_lost_ms = None;
             if moved {
@@ -238,7 +251,16 @@ impl Watch {
     /// Forgets what was open across this node's own pause, which ended at `now_ms`.
     pub fn discard(&mut self, seen: &mut Observation, now_ms: u64) {
         let (facts, access, boot) = (seen.facts.take(), seen.access.take(), seen.boot);
-        *seen = Observation { facts, access, boot, watched_since_ms: Some(now_ms), ..Observation::default() };
+        // A commit that is still pending afterwards, at the same position, was pending throughout.
+        let pending_commits = std::mem::take(&mut seen.pending_commits);
+        *seen = Observation {
+            facts,
+            access,
+            boot,
+            pending_commits,
+            watched_since_ms: Some(now_ms),
+            ..Observation::default()
+        };
         self.last_heard = None;
     }
 }

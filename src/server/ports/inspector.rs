@@ -12,6 +12,7 @@ use crate::{
     core::analysis::checks::grants,
     executor::Executor,
     probe::{Outcome, ProbeEvent, ProbeTarget},
+    session::SessionError,
 };
 
 /// Inspections of one node at a time: each takes two logins.
@@ -57,11 +58,16 @@ impl Inspector {
         let now = Arc::new(Notify::new());
         let asked = now.clone();
         let work = async move {
-            let mut by_person = false;
+            let (mut by_person, mut timed_out) = (false, false);
             loop {
                 let Ok(place) = places.0.acquire().await else { return };
                 let began = Instant::now();
-                let found = executor.inspect(&target.address, by_person, WITHIN).await;
+                // Inspections that hang must not pile up on the server.
+                let found = match timed_out && executor.has_hung_reads(&target.address, WITHIN).await {
+                    true => Err(SessionError::Silent { awaited: "answer", after: WITHIN }),
+                    false => executor.inspect(&target.address, by_person, WITHIN).await,
+                };
+                timed_out = matches!(found, Err(SessionError::Silent { awaited: "answer", .. }));
                 drop(place);
                 let every = *pause.borrow_and_update();
                 let next = match found {

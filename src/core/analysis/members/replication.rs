@@ -13,6 +13,8 @@ use crate::{
 };
 
 const TOO_MANY_CONNECTIONS: u32 = 1040;
+/// A receiver that is silent for less than this may only be behind a busy source or network, milliseconds.
+const STALLED_AFTER_MS: u64 = 5_000;
 
 pub(super) const ROWS: &[MemberRow] = &[
     MemberRow {
@@ -48,6 +50,26 @@ pub(super) const ROWS: &[MemberRow] = &[
                 delay_s => format!(", {} of it on purpose", span(delay_s * 1_000)),
             };
             format!("{} is {} behind{delay}", s.title(), span(behind_s * 1_000))
+        },
+    },
+    // If the source does not answer, the silence is the source's problem.
+    MemberRow {
+        code: Code::StalledReplica,
+        class: Class::None,
+        severity: Severity::Warning,
+        repair: Repair::Nothing,
+        describes: "a replica reports that replication runs, but receives nothing from a source that answers",
+        applies: |s| {
+            let is_replica = !s.is_primary && !s.recovery_runs && s.source.is_some();
+            is_replica && s.source_answers && s.receiver_silent_ms >= Some(STALLED_AFTER_MS)
+        },
+        says: |s| {
+            format!(
+                "{} reports a running IO thread, but has received nothing for {}: check its relay log disk, \
+                 relay_log_space_limit and the network to its source",
+                s.title(),
+                span(s.receiver_silent_ms.unwrap_or(0))
+            )
         },
     },
 ];

@@ -8,6 +8,7 @@ use crate::{
             observation::{AttemptEnd, Observation},
             orchestrator::Below,
             problem::View,
+            receiver,
             replica_sign::is_connection_error,
         },
         refusal::Refusal,
@@ -80,6 +81,13 @@ pub struct Server<'a> {
     pub replicas: usize,
     /// Those of them that answer, with the channels by which they belong to the cluster.
     pub followers: Vec<(&'a ServerFacts, Option<&'a Channel>)>,
+    /// The number of followers whose receiver reports that it runs, and is proven to receive nothing.
+    pub silent_followers: usize,
+    /// For how long the server's own receiver has got nothing, if something should have arrived, milliseconds.
+    pub receiver_silent_ms: Option<u64>,
+    /// For how long a commit had waited for a semi-sync acknowledgement at the server's last answer, while its GTID position stood
+    /// still, milliseconds.
+    pub ack_wait_ms: Option<u64>,
     /// How many of its replicas are in downtime.
     pub resting: usize,
     /// Its downtime, if it has one. The frame says so behind each sentence.
@@ -115,6 +123,15 @@ impl<'a> Server<'a> {
             primary: primary.and_then(|primary| answered(view, primary)),
             replicas: cluster.replicas_of(&member.server).count(),
             followers: followers(view, member),
+            silent_followers: cluster
+                .replicas_of(&member.server)
+                .filter(|replica| receiver_silent_ms(view, replica).is_some())
+                .count(),
+            receiver_silent_ms: receiver_silent_ms(view, member),
+            ack_wait_ms: facts.and_then(|_| {
+                let seen = view.observations.get(&member.server)?;
+                Some(seen.answered_ms?.saturating_sub(seen.ack_wait_since_ms?))
+            }),
             resting: cluster
                 .replicas_of(&member.server)
                 .filter(|m| view.downtimes.contains_key(&m.server))
@@ -132,9 +149,10 @@ impl<'a> Server<'a> {
         self.cluster.co_primary().is_some_and(|other| other.server == self.member.server)
     }
 
-    /// Followers whose receiver runs.
+    /// Returns the number of followers whose receiver runs and is not proven to receive nothing.
     pub fn receiving(&self) -> usize {
         self.channels().filter(|channel| channel.receiver == Receiver::Running).count()
+            - self.silent_followers
     }
 
     /// Followers both of whose threads run.
@@ -185,6 +203,11 @@ fn followers<'a>(view: &View<'a>, member: &Member) -> Vec<(&'a ServerFacts, Opti
     let replicas = view.cluster.replicas_of(&member.server);
     let answers = replicas.filter_map(|replica| Some((replica, answered(view, replica)?)));
     answers.map(|(replica, facts)| (facts, view.cluster.channel_of(replica, facts))).collect()
+}
+
+fn receiver_silent_ms(view: &View<'_>, member: &Member) -> Option<u64> {
+    let channel = view.cluster.channel_of(member, answered(view, member)?)?;
+    receiver::silent_for_ms(view.observations.get(&member.server)?, channel)
 }
 
 fn access<'a>(view: &View<'a>, member: &Member) -> Option<&'a Access> {

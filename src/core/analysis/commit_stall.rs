@@ -1,0 +1,184 @@
+//! Detects a primary that answers queries while its commits do not complete.
+//!
+//! The evidence is a session that stays in its commit from probe to probe while the server's GTID position stands still.
+
+use std::collections::BTreeMap;
+
+use super::{derive::Derived, members::server::span};
+use crate::model::commits::{CommitQueue, CommittingSession};
+
+/// The start of the note that a fence leaves when running statements held off `read_only`, so that it disconnected the clients.
+pub const FENCE_WAS_BLOCKED: &str = "read-only was blocked";
+
+/// How long a small transaction may take to commit before it counts as stalled, milliseconds.
+const STALLED_AFTER_MS: u64 = 2_000;
+/// The slowest rate at which a healthy server copies a transaction into its binlog.
+const ROWS_PER_MS: u64 = 20;
+/// The longest that a single row takes to be copied, however large it is, milliseconds.
+const ROW_MAX_MS: u64 = 1_000;
+/// The most extra time that a large transaction gets, milliseconds. That very transaction may have filled the disk.
+const ALLOWANCE_MAX_MS: u64 = 120_000;
+
+/// The commits that were under way at the last probe of a server, since its GTID position last moved.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PendingCommits {
+    sessions: BTreeMap<u64, PendingCommit>,
+    /// When the last sample was taken.
+    sampled_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct PendingCommit {
+    /// When the session was first seen in this commit.
+    since_ms: u64,
+    /// Whether the session is known to be writing, and not only waiting for temporary space.
+    is_write: bool,
+    waits_for_space: bool,
+    /// Extra time for the size of the transaction.
+    allowance_ms: u64,
+}
+
+/// Commits that have not completed for longer than anything explains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CommitStall {
+    /// How long the oldest commit has waited, less the time allowed for its size, milliseconds.
+    pub for_ms: u64,
+    /// The number of commits that wait.
+    pub commits: usize,
+    /// Whether the server reports a full disk.
+    pub disk_is_full: bool,
+}
+
+impl PendingCommits {
+    /// Records the sample of a probe that ended at `at_ms`. Without a sample nothing is known to be pending.
+    pub fn record(&mut self, queue: Option<&CommitQueue>, position_moved: bool, at_ms: u64) {
+        let mut before = std::mem::take(&mut self.sessions);
+        if position_moved {
+            before.clear();
+        }
+        self.sampled_ms = at_ms;
+        let sessions = queue.iter().filter(|queue| !queue.is_held_back).flat_map(|queue| &queue.sessions);
+        self.sessions = sessions
+            .map(|session| (session.id, PendingCommit::of(session, before.get(&session.id), at_ms)))
+            .collect();
+    }
+
+    /// Returns the stall as of the last sample, if there is one.
+    pub fn stall(&self) -> Option<CommitStall> {
+        let writes = || self.sessions.values().filter(|commit| commit.is_write);
+        let since_ms = writes().map(|commit| commit.since_ms).min()?;
+        let disk_is_full = writes().any(|commit| commit.waits_for_space);
+        // A transaction that joined the queue later does not explain why the first ones wait.
+        let first = writes().filter(|commit| commit.since_ms == since_ms && !disk_is_full);
+        let allowance_ms = first.map(|commit| commit.allowance_ms).max().unwrap_or(0);
+        let for_ms = self.sampled_ms.saturating_sub(since_ms).saturating_sub(allowance_ms);
+        (for_ms >= STALLED_AFTER_MS).then(|| CommitStall { for_ms, commits: writes().count(), disk_is_full })
+    }
+}
+
+impl PendingCommit {
+    fn of(session: &CommittingSession, before: Option<&Self>, at_ms: u64) -> Self {
+        // A session that commits without a binlog is often caught committing, but each time in another statement.
+        let statement_ms = session.statement_s.saturating_add(1).saturating_mul(1_000);
+        let before = before.filter(|before| at_ms.saturating_sub(before.since_ms) <= statement_ms);
+        let since_ms = before.map_or(at_ms, |before| before.since_ms);
+        let allowance_ms = session.transaction.map(|size| {
+            // Rows do not tell the size of BLOBs, but the time that it took to write them does.
+            let built_ms = size.age_s.saturating_mul(1_000).saturating_sub(at_ms - since_ms + 1_000);
+            let by_age_ms = built_ms.saturating_mul(2).min(size.rows.saturating_mul(ROW_MAX_MS));
+            by_age_ms.max(size.rows / ROWS_PER_MS).min(ALLOWANCE_MAX_MS)
+        });
+        Self {
+            since_ms,
+            is_write: !session.waits_for_space
+                || session.transaction.is_some()
+                || before.is_some_and(|before| before.is_write),
+            waits_for_space: session.waits_for_space,
+            allowance_ms: allowance_ms.or(before.map(|before| before.allowance_ms)).unwrap_or(0),
+        }
+    }
+}
+
+/// Returns the text of the problem `PrimaryCannotCommit`.
+pub(super) fn describe(derived: &Derived<'_>) -> String {
+    let address = &derived.primary.address;
+    let Some(stall) = derived.commit_stall else { return format!("primary {address} cannot commit") };
+    let waiting = match stall.commits {
+        1 => "1 commit has".to_owned(),
+        commits => format!("{commits} commits have"),
+    };
+    let cause = if stall.disk_is_full { "its disk is full" } else { "check its disks" };
+    let next = match derived.policy.failover_stalled_commits_ms {
+        0 => "policy `failover_stalled_commits_ms` is 0, so only `quorate failover` replaces it".to_owned(),
+        after_ms => format!("a failover is due after {}", span(after_ms)),
+    };
+    format!(
+        "primary {address} answers, but {waiting} been stalled for {}: {cause}; {next}",
+        span(stall.for_ms)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::commits::TransactionSize;
+
+    /// Returns a session whose commit began at time 0, after it had changed `rows` rows in `built_s` seconds.
+    fn session(id: u64, at_ms: u64, rows: u64, built_s: u64) -> CommittingSession {
+        let transaction = (rows > 0).then_some(TransactionSize { rows, age_s: built_s + at_ms / 1_000 });
+        CommittingSession { id, statement_s: at_ms / 1_000, waits_for_space: false, transaction }
+    }
+
+    fn queue(sessions: impl IntoIterator<Item = CommittingSession>) -> CommitQueue {
+        CommitQueue { sessions: sessions.into_iter().collect(), is_held_back: false }
+    }
+
+    /// Samples every 250 ms for five minutes, and returns when a stall is first reported.
+    fn detected_at(position_moves: bool, sample: impl Fn(u64) -> CommitQueue) -> Option<u64> {
+        let mut pending = PendingCommits::default();
+        (0..300_000).step_by(250).find(|at_ms| {
+            pending.record(Some(&sample(*at_ms)), position_moves, *at_ms);
+            pending.stall().is_some()
+        })
+    }
+
+    #[test]
+    fn a_small_commit_is_stalled_after_two_seconds_unless_others_complete() {
+        assert_eq!(detected_at(false, |at| queue([session(1, at, 1, 0)])), Some(2_000));
+        assert_eq!(detected_at(true, |at| queue([session(1, at, 1, 0)])), None);
+        assert_eq!(detected_at(false, |_| queue([])), None);
+    }
+
+    #[test]
+    fn commits_behind_a_semi_sync_wait_are_not_stalled() {
+        let held_back = |at| CommitQueue { is_held_back: true, ..queue([session(1, at, 1, 0)]) };
+        assert_eq!(detected_at(false, held_back), None);
+    }
+
+    #[test]
+    fn a_session_that_is_caught_in_ever_new_commits_is_not_stalled() {
+        assert_eq!(detected_at(false, |_| queue([session(1, 0, 1, 0)])), None);
+    }
+
+    #[test]
+    fn a_large_transaction_gets_time_for_its_size() {
+        let with = |rows, built_s| {
+            detected_at(false, |at| queue([session(1, at, rows, built_s), session(2, at, 1, 0)]))
+        };
+        assert_eq!(with(1_000_000, 5), Some(52_000));
+        assert!(with(500, 11).is_some_and(|at| at > 20_000), "a few large rows");
+        assert_eq!(with(1, 600), Some(3_000), "a small transaction that was open for long");
+        assert_eq!(with(u64::MAX, 5), Some(122_000));
+    }
+
+    #[test]
+    fn a_large_transaction_explains_neither_older_commits_nor_a_full_disk() {
+        let late = |at| {
+            queue([session(1, at, 1, 0)].into_iter().chain((at >= 500).then(|| session(2, at, 1_000_000, 5))))
+        };
+        assert_eq!(detected_at(false, late), Some(2_000));
+        let full = |at, rows| queue([CommittingSession { waits_for_space: true, ..session(1, at, rows, 5) }]);
+        assert_eq!(detected_at(false, |at| full(at, 1_000_000)), Some(2_000));
+        assert_eq!(detected_at(false, |at| full(at, 0)), None, "a query that waits for temporary space");
+    }
+}

@@ -1,0 +1,118 @@
+//! Detects a receiver that reports a working connection and receives nothing.
+//!
+//! Either of two things proves it: heartbeats that are overdue, or transactions upstream that do not arrive. The second does not
+//! depend on the channel's heartbeat period.
+
+use std::{collections::BTreeMap, iter};
+
+use super::observation::{AttemptEnd, Observation};
+use crate::{
+    core::structure::{Cluster, Member},
+    model::{
+        facts::{Channel, Receiver},
+        server::ServerId,
+    },
+};
+
+/// Heartbeats are overdue after this many periods, plus [`HEARTBEAT_MARGIN_MS`].
+const HEARTBEAT_PERIODS: u64 = 2;
+const HEARTBEAT_MARGIN_MS: u64 = 250;
+/// How long a transaction may be missing while nothing arrives, milliseconds.
+const MISSING_FOR_MS: u64 = 3_000;
+
+/// A period in which a running receiver got neither an event nor a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReceiverIdle {
+    /// The first probe that showed the current position and heartbeat count.
+    pub since_ms: u64,
+    /// The first probe since then at which the replica lacked a transaction that it should have received.
+    pub missing_since_ms: Option<u64>,
+}
+
+/// Returns for how long the receiver had got nothing at the replica's last probe, if something should have arrived by then.
+pub fn silent_for_ms(replica: &Observation, channel: &Channel) -> Option<u64> {
+    let idle = replica.receiver_idle.filter(|_| channel.receiver == Receiver::Running)?;
+    let at_ms = replica.answered_ms?;
+    let idle_ms = at_ms.saturating_sub(idle.since_ms);
+    let period_ms = channel.heartbeat_period_ms.filter(|period| *period > 0 && channel.heartbeats.is_some());
+    let is_overdue = period_ms.is_some_and(|period| {
+        idle_ms > period.saturating_mul(HEARTBEAT_PERIODS).saturating_add(HEARTBEAT_MARGIN_MS)
+    });
+    let is_missing = idle.missing_since_ms.is_some_and(|since| at_ms.saturating_sub(since) >= MISSING_FOR_MS);
+    (is_overdue || is_missing).then_some(idle_ms)
+}
+
+/// Returns whether `replica` lacks the newest transactions of the nearest server above it that answers. Returns `false` if a
+/// server on the way filters or delays transactions, because these may then be missing on purpose.
+pub fn misses_transactions(
+    cluster: &Cluster,
+    observations: &BTreeMap<ServerId, Observation>,
+    replica: &Member,
+) -> bool {
+    let Some(own) = observations.get(&replica.server).and_then(|seen| seen.facts.as_deref()) else {
+        return false;
+    };
+    if cluster.channel_of(replica, own).is_none_or(|channel| !channel.by_gtid || channel.filtered) {
+        return false;
+    }
+    let source_of = |member: &&Member| cluster.members.get(member.source.as_ref()?);
+    for source in iter::successors(source_of(&replica), source_of).take(cluster.members.len()) {
+        let Some(seen) = observations.get(&source.server) else { return false };
+        let Some(facts) = &seen.facts else { return false };
+        let is_primary = cluster.primary.as_ref() == Some(&source.server);
+        let passes_all_on = facts.log_replica_updates
+            && facts.channels.iter().all(|channel| !channel.filtered && channel.delay_s == 0);
+        if !is_primary && !passes_all_on {
+            return false;
+        }
+        if matches!(seen.last_attempt, Some((_, AttemptEnd::Answered))) {
+            return seen.last_advance.as_ref().is_some_and(|advance| !own.in_hand().contains(&advance.added));
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{
+        core::{
+            analysis::observation::Advance,
+            samples::{self, id},
+        },
+        model::{facts::ServerFacts, server::Flavor},
+    };
+
+    /// Server 3 replicates from server 2, which is silent. The primary's newest transaction is number 5.
+    fn misses(executed: &str, change_source: fn(&mut ServerFacts)) -> bool {
+        let of_primary = |range: &str| samples::set(&format!("{}:{range}", id(1)));
+        let mut cluster = samples::cluster(Flavor::MySql, 3);
+        cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
+        let [primary, mut source, mut replica] = [1, 2, 3].map(|n| samples::facts(Flavor::MySql, n));
+        change_source(&mut source);
+        (replica.executed, replica.channels) =
+            (of_primary(executed), vec![samples::channel(Flavor::MySql, 2)]);
+        let seen = |facts, end| Observation {
+            facts: Some(Arc::new(facts)),
+            last_attempt: Some((0, end)),
+            last_advance: Some(Advance { at_ms: 0, added: of_primary("5") }),
+            ..Observation::default()
+        };
+        let observations = BTreeMap::from([
+            (id(1), seen(primary, AttemptEnd::Answered)),
+            (id(2), seen(source, AttemptEnd::Silent { greeted: false })),
+            (id(3), seen(replica, AttemptEnd::Answered)),
+        ]);
+        misses_transactions(&cluster, &observations, &cluster.members[&id(3)])
+    }
+
+    #[test]
+    fn a_replica_of_a_silent_source_is_compared_with_the_server_above_it() {
+        assert!(misses("1-4", |_| {}));
+        assert!(!misses("1-5", |_| {}));
+        assert!(!misses("1-4", |source| source.channels[0].delay_s = 3_600));
+        assert!(!misses("1-4", |source| source.channels[0].filtered = true));
+    }
+}

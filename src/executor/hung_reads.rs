@@ -1,0 +1,28 @@
+//! Finds status queries of Quorate's account that hang on a server.
+
+use std::time::Duration;
+
+use super::Executor;
+use crate::{
+    model::address::Address,
+    session::{Purpose, Session, SessionOptions},
+};
+
+/// Every session of the account counts, whichever node opened it.
+const HUNG: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER=SUBSTRING_INDEX(USER(),'@',1) \
+    AND COMMAND IN ('Query','Killed') AND TIME>=2 AND INFO LIKE 'SHOW %' LIMIT 1";
+
+impl Executor {
+    /// Returns whether a `SHOW` statement of this account hangs on the server. Another one would most likely hang as well, and
+    /// stay there after its client has given up.
+    pub async fn has_hung_reads(&self, address: &Address, within: Duration) -> bool {
+        let options = self.options();
+        let session_options = SessionOptions::new(Purpose::Probe, options.node);
+        let Ok(mut session) = Session::open(address, &options.account, &session_options).await else {
+            return false;
+        };
+        let sets = session.run(HUNG, within).await.unwrap_or_default();
+        session.close().await;
+        sets.first().is_some_and(|set| set.first().is_some())
+    }
+}

@@ -1,0 +1,167 @@
+//! The probe write that shows whether an idle primary can commit.
+//!
+//! The write may hang for as long as the disk is full or an acknowledgement is missing, and nothing can safely end it then. So it
+//! has a session of its own: in the executor's session it would keep this node from fencing or repairing that very server.
+//! Nobody waits for the result either. A write that hangs is found by every node's probes, like a client's.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{ExecutorOptions, NOT_POISONED, Permit, Pulse, batch::GUARD_RAISES, slot};
+use crate::{
+    core::{
+        step::{StepEnd, StepReport},
+        structure::Target,
+    },
+    model::address::Address,
+    session::{Purpose, Session, SessionError, SessionOptions, identity_condition},
+};
+
+/// The user-level lock that a session holds while its probe write runs. At most one can hang on a server, whichever node sent it.
+pub(super) const LOCK: &str = "quorate/write_probe";
+
+/// How long after the server's previous answer the write may begin, seconds by the server's clock. A frozen server executes what
+/// it was sent when it thaws, and may have been replaced by then.
+const DEADLINE_S: f64 = 0.5;
+/// A session that was not used for this long is closed.
+const IDLE_FOR: Duration = Duration::from_secs(20);
+/// The server closes a session after this many idle seconds, which releases the lock if this node was cut off while it held it.
+const WAIT_TIMEOUT_S: u64 = 60;
+/// Bytes of padding in the row. A full file system still accepts writes into the last 4 KiB page of the binlog. The binlog gets
+/// the row before and after the change, so two probe writes fill such a page.
+const PADDING: usize = 900;
+
+const CREATE: &str = "CREATE DATABASE IF NOT EXISTS quorate; CREATE TABLE IF NOT EXISTS quorate.write_probe \
+    (id TINYINT NOT NULL PRIMARY KEY, at DATETIME(6) NOT NULL, padding VARBINARY(1000) NOT NULL) ENGINE=InnoDB";
+
+/// Unknown database, and unknown table.
+const NO_TABLE: [u16; 2] = [1049, 1146];
+/// Errors that only postpone the write: the guard's, a lock wait timeout (a backup), and a server that was made read-only.
+const POSTPONED: [u16; 3] = [GUARD_RAISES, 1205, 1290];
+
+/// Idle sessions by server, each with the time of its last use.
+type Sessions = BTreeMap<Address, (Session, Instant)>;
+
+/// Runs probe writes, and keeps their sessions between them.
+#[derive(Debug, Default)]
+pub(super) struct WriteProbes {
+    idle: Arc<Mutex<Sessions>>,
+}
+
+/// One probe write under way.
+pub(super) struct WriteProbe<'a> {
+    pub(super) options: &'a ExecutorOptions,
+    pub(super) target: &'a Target,
+    pub(super) permit: &'a Permit,
+    pub(super) pulse: &'a Pulse,
+    pub(super) until: Instant,
+}
+
+impl WriteProbes {
+    /// Runs one probe write. A write that was postponed counts as done, with a note: the next one follows soon.
+    pub(super) async fn run(&self, probe: WriteProbe<'_>) -> StepEnd {
+        let address = &probe.target.address;
+        let kept = self.idle.lock().expect(NOT_POISONED).remove(address);
+        let mut session = match kept.map(|(session, _)| session).filter(Session::is_open) {
+            Some(session) => session,
+            None => match probe.connect().await {
+                Ok(session) => session,
+                Err(error) => return StepEnd::Refused { why: format!("no session to {address}: {error}") },
+            },
+        };
+        let end = probe.write(&mut session).await.unwrap_or_else(|error| match error.code() {
+            Some(code) if POSTPONED.contains(&code) => postponed(&error.to_string()),
+            _ if error.keeps_session() => StepEnd::Refused { why: error.to_string() },
+            _ => StepEnd::Unknown { why: error.to_string() },
+        });
+        match end.is_done() {
+            true => self.keep(address.clone(), session),
+            // A grant that is added later only applies to a new session.
+            false => session.close().await,
+        }
+        end
+    }
+
+    fn keep(&self, address: Address, session: Session) {
+        let used = Instant::now();
+        self.idle.lock().expect(NOT_POISONED).insert(address.clone(), (session, used));
+        let idle = Arc::downgrade(&self.idle);
+        tokio::spawn(async move {
+            tokio::time::sleep(IDLE_FOR).await;
+            let unused = idle.upgrade().and_then(|idle| {
+                let mut idle = idle.lock().expect(NOT_POISONED);
+                idle.get(&address).filter(|(_, last)| *last == used)?;
+                idle.remove(&address)
+            });
+            if let Some((session, _)) = unused {
+                session.close().await;
+            }
+        });
+    }
+}
+
+impl WriteProbe<'_> {
+    fn left(&self) -> Duration {
+        self.until.saturating_duration_since(Instant::now())
+    }
+
+    async fn connect(&self) -> Result<Session, SessionError> {
+        let options = SessionOptions::new(Purpose::Executor, self.options.node);
+        let mut session = Session::open(&self.target.address, &self.options.account, &options).await?;
+        session.run(&format!("SET SESSION wait_timeout={WAIT_TIMEOUT_S}"), self.left()).await?;
+        Ok(session)
+    }
+
+    async fn write(&self, session: &mut Session) -> Result<StepEnd, SessionError> {
+        let clock = session.run("SELECT UNIX_TIMESTAMP(NOW(6)) AS now_s", self.left()).await?;
+        let now_s: Option<f64> = clock.first().and_then(|set| set.first()?.number("now_s"));
+        let now_s =
+            now_s.ok_or_else(|| SessionError::Protocol("the server did not report its time".to_owned()))?;
+        // An administrator's account writes through `read_only`. The condition is part of the write itself, which holds off
+        // `SET GLOBAL read_only` until it has committed.
+        let allowed = format!(
+            "CAST(@@global.read_only AS CHAR) IN ('0','OFF') AND UNIX_TIMESTAMP(NOW(6))<{:.6}",
+            now_s + DEADLINE_S
+        );
+        let insert = format!(
+            "INSERT INTO quorate.write_probe (id, at, padding) SELECT 1, NOW(6), REPEAT('.',{PADDING}) FROM DUAL \
+             WHERE {allowed} ON DUPLICATE KEY UPDATE at=NOW(6)"
+        );
+        match self.send(session, &allowed, &insert).await {
+            Err(error) if error.code().is_some_and(|code| NO_TABLE.contains(&code)) => {
+                self.send(session, &allowed, CREATE).await
+            }
+            other => other,
+        }
+    }
+
+    /// Sends `statements` under the lock, if this is the right server and `allowed` holds.
+    async fn send(
+        &self,
+        session: &mut Session,
+        allowed: &str,
+        statements: &str,
+    ) -> Result<StepEnd, SessionError> {
+        if let Some(why) = slot::void(self.permit, self.pulse) {
+            return Ok(postponed(why));
+        }
+        let identity = identity_condition(&self.target.identity);
+        let release = format!("DO RELEASE_LOCK('{LOCK}')");
+        let guard = format!(
+            "SELECT ~0 + IF(({identity}) AND {allowed} AND GET_LOCK('{LOCK}',0)=1,0,1) AS quorate_write_probe"
+        );
+        let answer = session.run_all(&format!("{guard}; {statements}; {release}"), self.left()).await?;
+        let Some(error) = answer.error else { return Ok(StepEnd::Done(StepReport::default())) };
+        session.run(&release, self.left()).await?;
+        Err(error)
+    }
+}
+
+fn postponed(why: &str) -> StepEnd {
+    StepEnd::Done(StepReport { note: format!("nothing was written: {why}"), ..StepReport::default() })
+}

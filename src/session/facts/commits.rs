@@ -1,0 +1,59 @@
+//! Reads which sessions are committing. The states were measured on MySQL 9.7 and MariaDB 10.11.
+//!
+//! Sessions behind `FLUSH TABLES WITH READ LOCK`, `BACKUP STAGE` or `LOCK INSTANCE` wait for a metadata lock before their
+//! commit begins. They have other states, and are not selected.
+
+use super::parse::Answers;
+use crate::{
+    model::commits::{CommitQueue, CommittingSession, TransactionSize},
+    session::{
+        Row,
+        dialect::{Part, Profile},
+    },
+};
+
+const WAITS_FOR_SPACE: &str = "Waiting for someone to free space";
+
+/// InnoDB reports the start of a transaction in the machine's time zone, whatever the session's is.
+const TRANSACTIONS: &str = "SELECT trx_mysql_thread_id AS id, trx_rows_modified AS changed, \
+    TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(UTC_TIMESTAMP(),'+00:00','SYSTEM')) AS age_s \
+    FROM information_schema.INNODB_TRX WHERE trx_rows_modified>0";
+
+/// Returns the statements that sample the commit queue, with the transactions' sizes if `with_sizes`.
+pub(super) fn statements(profile: &Profile, with_sizes: bool) -> Vec<(Part, String)> {
+    // `Waiting for binlog lock` is the state behind Percona Server's LOCK BINLOG FOR BACKUP.
+    let sessions = format!(
+        "SELECT ID AS id, TIME AS time_s, STATE AS state, \
+         STATE LIKE 'Waiting for semi-sync ACK%' OR STATE='Waiting for binlog lock' AS held_back FROM {} \
+         WHERE COMMAND<>'Daemon' AND (STATE LIKE 'Waiting for semi-sync ACK%' OR STATE IN ('Waiting for binlog lock',\
+         'waiting for handler commit','Commit','Writing to binlog','{WAITS_FOR_SPACE}'))",
+        profile.process_list()
+    );
+    let mut all = vec![(Part::Commits, sessions)];
+    all.extend(with_sizes.then(|| (Part::Transactions, TRANSACTIONS.to_owned())));
+    all.retain(|(part, _)| !profile.without.contains(part));
+    all
+}
+
+/// Returns the sample, or `None` if the reading did not include one.
+pub(super) fn read(answers: &Answers<'_>) -> Option<CommitQueue> {
+    let listed = answers.of(Part::Commits)?;
+    let is_held_back = |row: &Row<'_>| row.switch("held_back") == Some(true);
+    let size_of = |id: u64| {
+        let row = answers.of(Part::Transactions)?.rows().find(|row| row.number("id") == Some(id))?;
+        Some(TransactionSize { rows: row.number("changed")?, age_s: row.number("age_s").unwrap_or(0) })
+    };
+    let session = |row: Row<'_>| {
+        let id = row.number("id")?;
+        Some(CommittingSession {
+            id,
+            statement_s: row.number("time_s").unwrap_or(0),
+            waits_for_space: row.get("state") == Some(WAITS_FOR_SPACE),
+            transaction: size_of(id),
+        })
+    };
+    Some(CommitQueue {
+        sessions: listed.rows().filter(|row| !is_held_back(row)).filter_map(session).collect(),
+        is_held_back: listed.rows().any(|row| is_held_back(&row)),
+    })
+}
