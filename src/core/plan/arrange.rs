@@ -13,6 +13,7 @@ pub mod fleet;
 pub mod notes;
 pub mod pair;
 mod position;
+mod purge;
 pub mod rescue;
 pub mod rules;
 #[cfg(test)]
