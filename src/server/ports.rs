@@ -170,6 +170,10 @@ pub trait Probe: Send + Sync + 'static {
     fn reprobe(&self);
     /// Reads a full inventory with the next probe, now.
     fn inventory_now(&self);
+    /// Like [`Self::inventory_now`], but does not inspect grants and logins.
+    fn inventory_without_inspection(&self) {
+        self.inventory_now();
+    }
     /// Changes intervals and mode.
     fn set(&self, settings: ProbeSettings);
     /// Throws away attempts that are under way.
@@ -210,6 +214,10 @@ pub trait Servers: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
         Box::pin(std::future::ready(Err("no queries are run here".to_owned())))
     }
+    /// Remembers which GTIDs a MariaDB server holds although its own GTID state may not name them, as after a restore from a backup.
+    fn set_inherited(&self, _target: &Target, _inherited: GtidSet) {}
+    /// Adds those GTIDs to the result of a probe. [`Self::read`] and [`Self::run`] add them by themselves.
+    fn add_inherited(&self, _address: &Address, _facts: &mut ServerFacts) {}
     /// Keeps an executor session to it from now on.
     fn prepare(&self, target: &Target);
     /// Keeps none any more.

@@ -140,6 +140,9 @@ pub struct State {
     /// The policy of each cluster that overrides keys of the group's. Read it through [`State::policy_of`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_policies: BTreeMap<ClusterId, ClusterPolicy>,
+    /// Log index of the last `quorate confirm` of each member. Observers then forget how they recognised the server before.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub confirmed: BTreeMap<ServerId, u64>,
 }
 
 impl Default for State {
@@ -171,6 +174,7 @@ impl Default for State {
             observations: BTreeMap::new(),
             sites: BTreeMap::new(),
             cluster_policies: BTreeMap::new(),
+            confirmed: BTreeMap::new(),
         }
     }
 }

@@ -24,7 +24,7 @@ impl Pass {
     pub(super) async fn move_events(&self, cluster: &Cluster, seen: &Seen) {
         let said = |server: &ServerId| seen.observations.get(server);
         let wanted = self.tools.read(|state| events::to_move(state, cluster, said));
-        let (Some(Move { recovery, events }), Some(primary)) = (wanted, cluster.primary_member()) else {
+        let (Some(Move { recovery, events, .. }), Some(primary)) = (wanted, cluster.primary_member()) else {
             return;
         };
         let (tools, primary) = (&self.tools, primary.target());

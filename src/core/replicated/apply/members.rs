@@ -6,7 +6,7 @@ use crate::{
         refusal::{GENERATION, Refusal},
         replicated::{
             audit::EventKind,
-            state::{MARKS_LEVEL, State},
+            state::{DESIRED_STATE_LEVEL, MARKS_LEVEL, State},
         },
         structure::{Cluster, Durability, Member, MemberState},
     },
@@ -211,6 +211,7 @@ impl State {
         self.downtimes.remove(server);
         self.rules.remove(server);
         self.tags.remove(server);
+        self.confirmed.remove(server);
         let address = member.address.to_string();
         let text = format!("forgot {address}");
         self.audit(context, EventKind::Forgotten, Some(id), Some(address), None, text);
@@ -239,6 +240,7 @@ impl State {
             self.downtimes.remove(&server);
             self.rules.remove(&server);
             self.tags.remove(&server);
+            self.confirmed.remove(&server);
         }
         self.audit(context, EventKind::Forgotten, Some(id), None, None, text);
         Ok(Done::default())
@@ -289,6 +291,9 @@ impl State {
         let address = member.address.to_string();
         cluster.generation += 1;
         self.orders.retain(|_, order| order.target.server != *server);
+        if self.feature_level >= DESIRED_STATE_LEVEL {
+            self.confirmed.insert(server.clone(), context.index);
+        }
         let text = format!("{address} was confirmed as a member");
         self.audit(context, EventKind::Discovered, Some(id), Some(address), None, text);
         Ok(Done::default())
