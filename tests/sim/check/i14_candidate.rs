@@ -148,7 +148,9 @@ impl Candidate {
             // What it lost since it was read, nobody has seen: it is held against what it must hold before it is made writable.
             return None;
         }
-        let held = in_hand(world, candidate);
+        // The candidate counts with what it will fetch from a donor; P5 checks that it has that before it is writable.
+        let mut held = in_hand(world, candidate);
+        decision.catch_up().into_iter().for_each(|catch_up| held.merge(&catch_up.missing));
         self.others(world, (record, proposed), decision, |_, theirs| {
             theirs.contains(&held) && !held.contains(theirs)
         })
@@ -166,7 +168,12 @@ impl Candidate {
         let seen = |server: &ServerId| self.stopped.get(&(record.id, server.clone()));
         let stopped = |server: &ServerId| seen(server).is_some_and(|at| *at <= proposed);
         let others = decision.siblings.iter().map(|sibling| &sibling.target);
-        let mut others = others.filter(|other| stopped(&other.server) && !passed(&other.server));
+        // A donor whose catch-up was abandoned may be dead.
+        let failed = |server: &ServerId| {
+            decision.special.catch_ups.iter().any(|c| c.abandoned.is_some() && &c.donor.server == server)
+        };
+        let mut others =
+            others.filter(|other| stopped(&other.server) && !passed(&other.server) && !failed(&other.server));
         let better = others.find(|other| {
             let Some(no) = world.server_at(&other.address) else { return false };
             let well = world.fleet.server(no).channels.iter().all(|channel| channel.applier_error.is_none());

@@ -34,8 +34,10 @@ impl Check for RelayLog {
             }
             Event::FaultOver { .. } if self.meddled => self.before.clear(),
             Event::Sent { node, server, action, statements, .. }
-                if matches!(*action, "stop_receiver" | "detach" | "point" | "restart_receiver" | "drain")
-                    && statements.iter().any(changes) =>
+                if matches!(
+                    *action,
+                    "stop_receiver" | "detach" | "point" | "restart_receiver" | "drain" | "apply_relay_log"
+                ) && statements.iter().any(changes) =>
             {
                 let started = world.fleet.server(*server).started_ms;
                 self.before.entry((*node, *server)).or_insert_with(|| (in_hand(world, *server), started));

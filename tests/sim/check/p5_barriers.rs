@@ -215,7 +215,9 @@ fn pointed(recovery: &Recovery, target: &ServerId) -> Result<(), String> {
         .is_some_and(|decision| decision.ackers.iter().any(|acker| &acker.target.server == target));
     let published = recovery.phase >= Phase::Published;
     let back = recovery.undo.is_some();
-    match published || back || (acker && recovery.phase >= Phase::Decided) {
+    let mut catch_ups = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
+    let catches_up = catch_ups.any(|catch_up| &catch_up.recipient == target);
+    match published || back || ((acker || catches_up) && recovery.phase >= Phase::Decided) {
         true => Ok(()),
         false => Err(format!("re-pointed in phase {:?}", recovery.phase)),
     }
