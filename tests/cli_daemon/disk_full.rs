@@ -137,7 +137,9 @@ fn a_node_whose_disk_is_full_stops_and_nothing_acknowledged_is_lost() {
     disk.empty();
     group.nodes[0].start();
     let value = |group: &Group| group.at(1, &["policy", "get", "lag_s", "--stale"]).out;
-    until("node 1 has what was acknowledged", || value(&group).contains(&acknowledged.to_string()));
+    crate::node::require_eventually("node 1 has what was acknowledged", || {
+        value(&group).contains(&acknowledged.to_string())
+    });
     // Its own copy counts again.
     group.nodes[1].kill();
     until("nodes 1 and 3 go on", || group.at(3, &["policy", "set", "lag_s=9"]).code == 0);

@@ -43,10 +43,16 @@ pub fn quorate(words: &[&str]) -> Ran {
     Ran { code: run.status.code().unwrap_or(-1), out: text(run.stdout), err: text(run.stderr) }
 }
 
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
+/// Waits for something that only takes longer on an overloaded machine. `scripts/test` may retry a failure.
+pub fn until(what: &str, holds: impl FnMut() -> bool) {
+    require_eventually(&format!("DEADLINE MISSED: {what}"), holds);
+}
+
+/// Waits for something whose absence is a safety failure, such as a lost log entry. A failure is never retried.
+pub fn require_eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !holds() {
-        assert!(Instant::now() < end, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -57,7 +57,7 @@ pub async fn eventually<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T
         if let Some(value) = fact() {
             return value;
         }
-        assert!(tokio::time::Instant::now() < until, "never: {what}");
+        assert!(tokio::time::Instant::now() < until, "DEADLINE MISSED: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -224,7 +224,12 @@ impl Server {
         let began = Instant::now();
         while Conn::new(self.opts("admin", "admin")).await.is_err() {
             let ended = self.child.as_mut().unwrap().try_wait().unwrap();
-            assert!(ended.is_none() && began.elapsed() < PATIENCE, "{}", self.log());
+            assert!(ended.is_none(), "{}", self.log());
+            assert!(
+                began.elapsed() < PATIENCE,
+                "DEADLINE MISSED: the server does not answer: {}",
+                self.log()
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -347,7 +352,7 @@ impl Server {
             if wished(value.as_ref().ok().and_then(Option::as_deref)) {
                 return;
             }
-            assert!(began.elapsed() < PATIENCE, "{what}: {value:?}");
+            assert!(began.elapsed() < PATIENCE, "DEADLINE MISSED: {what}: {value:?}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -393,7 +398,7 @@ impl Server {
             .first()
             .is_none_or(|c| c.receiver != quorate::model::facts::Receiver::Running)
         {
-            assert!(began.elapsed() < PATIENCE, "the replica does not connect");
+            assert!(began.elapsed() < PATIENCE, "DEADLINE MISSED: the replica does not connect");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }

@@ -76,7 +76,10 @@ impl Watch {
     }
 
     async fn next(&mut self) -> ProbeEvent {
-        timeout(PATIENCE, self.events.recv()).await.expect("an event in time").expect("the prober runs")
+        timeout(PATIENCE, self.events.recv())
+            .await
+            .expect("DEADLINE MISSED: an event")
+            .expect("the prober runs")
     }
 
     async fn until(&mut self, what: &str, wished: impl Fn(&ProbeEvent) -> bool) -> ProbeEvent {
@@ -86,7 +89,7 @@ impl Watch {
             if wished(&event) {
                 return event;
             }
-            assert!(began.elapsed() < PATIENCE, "{what}: last {event:?}");
+            assert!(began.elapsed() < PATIENCE, "DEADLINE MISSED: {what}: last {event:?}");
         }
     }
 }

@@ -136,7 +136,7 @@ impl Stage {
 
     fn wait_for_success(&self, count: usize) -> Value {
         let mut last = Value::Null;
-        until("the recovery succeeds", || {
+        node::require_eventually("the recovery succeeds", || {
             let all = self.json(1, &["recoveries", ALIAS]);
             let done = all.as_array().unwrap().iter().filter(|r| r["state"] == "succeeded").count();
             last = all[0].clone();

@@ -42,7 +42,7 @@ async fn three_nodes_elect_commit_and_go_on_after_a_restart() {
 
 /// Log index and hash of the state, once all nodes tell the same index.
 async fn one_state(group: &Group) -> (u64, String) {
-    let told = eventually("one log index on all nodes", || async {
+    let told = crate::support::require_eventually("one log index on all nodes", || async {
         let mut told = Vec::new();
         for id in 1..=3 {
             told.push(group.raft(id).state_hash().await?);

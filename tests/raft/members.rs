@@ -207,7 +207,7 @@ async fn a_directory_put_back_from_an_older_copy_does_not_take_the_leader_down()
     group.start(victim).await;
     // Either the leader notices that acknowledged entries are gone, or an unplanned election came first and the next
     // leader, which was never told of them, sends them again. Nobody stops.
-    eventually("the loss is noticed or mended", || async {
+    crate::support::require_eventually("the loss is noticed or mended", || async {
         let leader = group.leader().await;
         let peer = group.raft(leader).status().peers.remove(&victim)?;
         let noticed = peer.trouble.is_some_and(|trouble| trouble.contains("older copy"));

@@ -31,14 +31,22 @@ pub fn command(at_ms: u64) -> Command {
     Command { at_ms, wall_ms: 0, node: 1, term: 0, by, request_id: None, change: Change::Tick }
 }
 
-/// Waits until `fact` holds; says `what` was waited for when it never does.
-pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut fact: impl FnMut() -> F) -> T {
+/// Waits for something that only takes longer on an overloaded machine. `scripts/test` may retry a failure.
+pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, fact: impl FnMut() -> F) -> T {
+    require_eventually(&format!("DEADLINE MISSED: {what}"), fact).await
+}
+
+/// Waits for something whose absence is a safety failure, such as a lost log entry. A failure is never retried.
+pub async fn require_eventually<T, F: Future<Output = Option<T>>>(
+    what: &str,
+    mut fact: impl FnMut() -> F,
+) -> T {
     let begun = std::time::Instant::now();
     loop {
         if let Some(value) = fact().await {
             return value;
         }
-        assert!(begun.elapsed() < DEADLINE, "never: {what}");
+        assert!(begun.elapsed() < DEADLINE, "{what}: not within {DEADLINE:?}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

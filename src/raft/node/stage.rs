@@ -127,7 +127,7 @@ pub async fn eventually<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T
         if let Some(value) = fact() {
             return value;
         }
-        assert!(begun.elapsed() < DEADLINE, "never: {what}");
+        assert!(begun.elapsed() < DEADLINE, "DEADLINE MISSED: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
