@@ -9,6 +9,7 @@ use crate::{
     topology::Shape,
 };
 use anyhow::Result;
+use std::time::Duration;
 
 /// What is played.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +50,14 @@ impl Act {
         match self {
             Act::Scenario(scenario) => scenario.terms,
             Act::Kill(_) => Terms::default(),
+        }
+    }
+
+    /// Returns how long a scenario of variable length runs, given the value of `--seconds`; zero for all others.
+    pub fn duration(self, asked: Option<Duration>) -> Duration {
+        match self {
+            Act::Scenario(scenario) if !scenario.duration.is_zero() => asked.unwrap_or(scenario.duration),
+            _ => Duration::ZERO,
         }
     }
 

@@ -1,7 +1,7 @@
 //! What a run left behind, judged: each promise is one file with one function over plain values.
 //!
 //! A checker knows nothing of processes or files (`gather` reads those), so each has been seen to fail on a planted
-//! violation in its own tests. What could not be read is not judged, and the record says so by name.
+//! violation in its own tests. A check that cannot read its evidence fails the run, and the record names the check.
 
 mod audit;
 mod blocks;

@@ -16,6 +16,7 @@ use crate::{
     wait, wall,
 };
 use anyhow::{Context, Result};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,6 +35,13 @@ pub async fn evidence(stage: &Stage<'_>, acks: &[Ack]) -> Result<Evidence> {
     let setting = |key: &str, default: u64| policy["settings"][key].as_u64().unwrap_or(default);
     // Before the record is read: what is on its way belongs to it.
     let states = states(group).await;
+    let commits = commits(topology)?;
+    let statements = topology.server(1).keeps_general_log().then(|| statements(topology)).transpose()?;
+    let recoveries = list(group, &["recoveries", "--limit", "1000"]).await;
+    let events = events(group).await;
+    // Last, because the group may react to a primary that is started again.
+    let held = held(stage).await?;
+    let running = topology.servers.iter().filter(|server| server.is_running());
     Ok(Evidence {
         servers: topology.servers.iter().map(|server| server.address()).collect(),
         primary: stage.primary,
@@ -42,11 +50,12 @@ pub async fn evidence(stage: &Stage<'_>, acks: &[Ack]) -> Result<Evidence> {
         may_overlap: stage.terms.may_overlap,
         cut_off: stage.cut_off.clone(),
         acks: acks.iter().map(write).collect(),
-        held: held(stage).await?,
-        commits: commits(topology)?,
-        statements: topology.server(1).keeps_general_log().then(|| statements(topology)).transpose()?,
-        recoveries: list(group, &["recoveries", "--limit", "1000"]).await,
-        events: events(group).await,
+        unreadable: running.map(|server| server.number).filter(|number| !held.contains_key(number)).collect(),
+        held,
+        commits,
+        statements,
+        recoveries,
+        events,
         states,
         usage: stage.meter.peaks(),
         thawed: stage.thawed.clone(),
@@ -60,13 +69,11 @@ fn write(ack: &Ack) -> Write {
     Write { id: ack.id, server: ack.server, sent_ms: wall::of(ack.sent), at_ms: wall::of(ack.at) }
 }
 
-/// The rows on each server that answers. The one that is primary must, if it runs at all.
+/// Returns the rows on each server that answers. The primary must answer: if it is dead or frozen, it is brought back.
 async fn held(stage: &Stage<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
+    revive(&stage.primary(), stage).await.context("bringing the primary back to read its rows")?;
     let mut held = BTreeMap::new();
-    for server in &stage.topology.servers {
-        if server.process().is_none_or(|p| p.ended() || p.state() == Some('T')) {
-            continue;
-        }
+    for server in stage.topology.servers.iter().filter(|server| server.is_running()) {
         match ids(server).await {
             Ok(ids) => drop(held.insert(server.number, ids)),
             Err(error) if server.number == stage.primary => return Err(error).context("reading the primary"),
@@ -74,6 +81,17 @@ async fn held(stage: &Stage<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
         }
     }
     Ok(held)
+}
+
+async fn revive(server: &Server, stage: &Stage<'_>) -> Result<()> {
+    if server.is_running() {
+        return Ok(());
+    }
+    match server.process().filter(|process| !process.ended()) {
+        Some(frozen) => frozen.signal(Signal::CONT)?,
+        None => server.launch_read_only(stage.run_dir)?,
+    }
+    server.wait_answer().await
 }
 
 async fn ids(server: &Server) -> Result<BTreeSet<i64>> {
@@ -114,7 +132,9 @@ async fn list(group: &Group, words: &[&str]) -> Option<Vec<Value>> {
 
 /// What the leader says, or without one any node from its own copy.
 async fn told(group: &Group, words: &[&str]) -> Option<Value> {
-    if let Ok(value) = group.json(words).await {
+    if group.has_majority()
+        && let Ok(value) = group.json(words).await
+    {
         return Some(value);
     }
     group.json(&[&["--stale"], words].concat()).await.ok()
@@ -122,7 +142,11 @@ async fn told(group: &Group, words: &[&str]) -> Option<Value> {
 
 /// Every event, if anybody tells.
 pub async fn events(group: &Group) -> Option<Vec<Event>> {
-    let values = group.events().await.ok()?;
+    let from_leader = if group.has_majority() { group.events().await.ok() } else { None };
+    let values = match from_leader {
+        Some(values) => values,
+        None => group.stale_events().await.ok()?,
+    };
     Some(values.iter().filter_map(Event::read).collect())
 }
 
@@ -130,7 +154,7 @@ pub async fn events(group: &Group) -> Option<Vec<Event>> {
 async fn states(group: &Group) -> Option<Vec<NodeState>> {
     let mut last = None;
     let level = wait::every(Duration::from_millis(100), "one log index", LEVEL_WITHIN, async || {
-        let status = group.json(&["nodes", "status"]).await.ok()?;
+        let status = group.json(&["--stale", "nodes", "status"]).await.ok()?;
         let told: Vec<NodeState> = status["nodes"].as_array()?.iter().filter_map(state).collect();
         last = Some(told.clone());
         let running = group.nodes.iter().filter(|node| node.is_member()).count();

@@ -152,6 +152,11 @@ impl Group {
         .await
     }
 
+    /// Returns the current Raft term.
+    pub async fn term(&self) -> Result<u64> {
+        self.json(&["nodes", "status"]).await?["term"].as_u64().context("`nodes status` names no term")
+    }
+
     /// Adopts the topology through one of its servers and waits until the group sees all of it, without problems.
     pub async fn discover(&self, topology: &Topology, through: &str) -> Result<()> {
         self.json(&["discover", through]).await?;
@@ -224,8 +229,17 @@ impl Group {
 
     /// Every event so far.
     pub async fn events(&self) -> Result<Vec<Value>> {
-        let (code, text) =
-            self.run(&self.endpoints(), &["--json", "events", "--from", "0", "--limit", EVENTS], 30).await?;
+        self.events_with(&[]).await
+    }
+
+    /// Returns every event in one node's own copy of the state, which needs no leader.
+    pub async fn stale_events(&self) -> Result<Vec<Value>> {
+        self.events_with(&["--stale"]).await
+    }
+
+    async fn events_with(&self, flags: &[&str]) -> Result<Vec<Value>> {
+        let words = [flags, &["--json", "events", "--from", "0", "--limit", EVENTS]].concat();
+        let (code, text) = self.run(&self.endpoints(), &words, 30).await?;
         if code != 0 {
             bail!("events: exit code {code}: {text}");
         }
@@ -262,6 +276,11 @@ impl Group {
     pub async fn verb(&self, words: &[&str]) -> Result<(i32, String)> {
         let all: Vec<&str> = ["--json"].into_iter().chain(words.iter().copied()).collect();
         self.run(&self.endpoints(), &all, 90).await
+    }
+
+    /// Returns whether enough members run to elect a leader.
+    pub fn has_majority(&self) -> bool {
+        self.endpoints().len() > self.nodes.len() / 2
     }
 
     /// Client addresses of the members that run.

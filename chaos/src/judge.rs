@@ -9,8 +9,13 @@ use crate::{
     gather,
     record::Outcome,
     stage::Stage,
+    wait,
 };
 use anyhow::Result;
+use std::time::Duration;
+
+/// How long a running server, or an operation that is still open at the end of a failed run, is waited for.
+const GRACE: Duration = Duration::from_secs(10);
 
 /// What a run left, and what was found in it.
 pub struct Judgement {
@@ -23,10 +28,11 @@ pub struct Judgement {
 /// Stops the clients and completes the record.
 pub async fn judge(stage: &mut Stage<'_>) -> Result<Judgement> {
     let acks = stage.take_client()?.stop().await;
+    // Before the evidence, for which a dead primary is started again.
+    writers_left(stage).await;
     let evidence = gather::evidence(stage, &acks).await?;
     fill(stage, &evidence);
     group_view(stage, &evidence);
-    writers_left(stage).await;
     let findings = check::all(&evidence);
     for finding in &findings {
         let record = &mut stage.record;
@@ -36,6 +42,21 @@ pub async fn judge(stage: &mut Stage<'_>) -> Result<Judgement> {
         record.unchecked.extend(finding.unread.iter().map(|why| format!("{}: {why}", finding.check)));
     }
     Ok(Judgement { evidence, findings })
+}
+
+/// Records a violation for each operation that does not end, so that a run which waited for one is not taken for a slow run.
+pub async fn report_open_operations(stage: &mut Stage<'_>) {
+    let mut open = Vec::new();
+    let ended = wait::every(Duration::from_millis(200), "operations to end", GRACE, async || {
+        let operations = stage.group.json(&["--stale", "operations"]).await.ok()?;
+        let all = operations.as_array()?.iter();
+        open = all.filter(|o| o["state"] == "running" || o["state"] == "undoing").cloned().collect();
+        open.is_empty().then_some(())
+    });
+    if ended.await.is_err() && open.is_empty() {
+        stage.record.unchecked.push("operations: no node listed them".into());
+    }
+    stage.record.violations.extend(open.iter().map(|o| format!("operation {} did not end: {o}", o["id"])));
 }
 
 fn fill(stage: &mut Stage<'_>, evidence: &Evidence) {
@@ -55,7 +76,7 @@ fn round(ms: f64) -> f64 {
 
 /// What the group recorded about itself, against what was played.
 fn group_view(stage: &mut Stage<'_>, evidence: &Evidence) {
-    // A group without a majority answers nothing; the scenario says whether that is as it should be.
+    // The checks that need the recoveries report that they could not run.
     let Some(recoveries) = &evidence.recoveries else { return };
     let record = &mut stage.record;
     record.recoveries = recoveries.len();
@@ -83,10 +104,12 @@ fn group_view(stage: &mut Stage<'_>, evidence: &Evidence) {
 /// At the end at most one server may accept writes.
 async fn writers_left(stage: &mut Stage<'_>) {
     let mut writable = Vec::new();
-    for server in &stage.topology.servers {
-        let answers = server.process().is_some_and(|p| !p.ended() && p.state() != Some('T'));
-        if answers && server.is_read_only().await == Some(false) {
-            writable.push(server.number);
+    for server in stage.topology.servers.iter().filter(|server| server.is_running()) {
+        let what = format!("{server} to say whether it is read-only");
+        match wait::until(&what, GRACE, async || server.is_read_only().await).await {
+            Ok(true) => {}
+            Ok(false) => writable.push(server.number),
+            Err(error) => stage.record.unchecked.push(format!("one-writer: {error:#}")),
         }
     }
     if writable.len() > 1 {

@@ -105,10 +105,17 @@ impl Node {
 
     /// Starts the process (again) on the same file and data directory.
     pub fn launch(&self, run: &RunDir) -> Result<()> {
+        self.launch_with(run, &[])
+    }
+
+    /// Starts the process with further flags for `quorate serve`.
+    pub fn launch_with(&self, run: &RunDir, flags: &[&str]) -> Result<()> {
+        let mut args = vec!["serve".into(), "--config".into(), self.config_file().into()];
+        args.extend(flags.iter().map(std::ffi::OsString::from));
         let start = Start {
             name: format!("node {}", self.id),
             program: self.program().clone(),
-            args: vec!["serve".into(), "--config".into(), self.config_file().into()],
+            args,
             env: self.kit.env.clone(),
             log: self.log(),
             namespace: self.place.namespace,

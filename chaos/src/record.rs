@@ -60,6 +60,8 @@ pub struct Record {
     pub recoveries: usize,
     /// Promises broken, in words.
     pub violations: Vec<String>,
+    /// The run failed because something did not happen in time.
+    pub deadline_missed: bool,
     /// Why it ended so.
     pub reason: String,
     /// Which of the scenario's variants this was, e.g. the step at which the leader died.
@@ -80,7 +82,7 @@ pub struct Record {
     pub evidence: Depth,
     /// Whether the nodes had TLS on both ports.
     pub tls: bool,
-    /// Checks that could not judge, and why.
+    /// Checks that could not judge, and why. Any entry fails the run.
     pub unchecked: Vec<String>,
     /// What is no violation and worth telling.
     pub notes: Vec<String>,
@@ -111,6 +113,7 @@ impl Record {
             double_binlog_ms: 0.0,
             recoveries: 0,
             violations: Vec::new(),
+            deadline_missed: false,
             reason: String::new(),
             variant: String::new(),
             stray_acked_writes: 0,
@@ -163,6 +166,9 @@ impl Record {
         }
         for violation in &self.violations {
             line += &format!("\n  VIOLATION: {violation}");
+        }
+        for check in &self.unchecked {
+            line += &format!("\n  NOT CHECKED: {check}");
         }
         line
     }

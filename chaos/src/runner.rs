@@ -5,7 +5,7 @@ use crate::{
     depth::Depth,
     flavor::Flavor,
     install,
-    judge::judge,
+    judge::{judge, report_open_operations},
     net::{Net, reexec},
     node::Kit,
     preload,
@@ -17,6 +17,7 @@ use crate::{
     stage::{Setup, Stage},
     story,
     topology::Shape,
+    wait::DeadlineMissed,
 };
 use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
@@ -41,6 +42,8 @@ pub struct Ask {
     pub depth: Depth,
     /// TLS on both ports of the nodes.
     pub tls: bool,
+    /// How long a scenario of variable length runs, instead of its default.
+    pub duration: Option<Duration>,
 }
 
 /// One run.
@@ -70,6 +73,9 @@ pub async fn run(run_dir: &RunDir, ask: &Ask, act: Act, runs: u64) -> Result<u8>
         for number in 1..=runs {
             let record = one(run_dir, &Plan { ask, act, flavor: *flavor, number }).await?;
             println!("{}", record.line());
+            if let Some(failure) = record.failure(act.demand()) {
+                println!("{failure}");
+            }
             records.push(record);
             // After each, so that an interrupted batch leaves what it has.
             write(ask.json.as_deref(), &records)?;
@@ -171,9 +177,22 @@ impl Record {
         match self.outcome {
             _ if !self.violations.is_empty() => Verdict::Broken,
             Outcome::RigFailed | Outcome::Skipped => Verdict::NoResult,
+            _ if !self.unchecked.is_empty() => Verdict::Broken,
             outcome if demand.contains(&outcome) => Verdict::Passed,
             _ => Verdict::Broken,
         }
+    }
+
+    /// Returns the line from which `scripts/retry` learns how the run failed; `None` if it passed or was skipped.
+    ///
+    /// The run counts as a missed deadline only if every check ran and found nothing.
+    fn failure(&self, demand: &[Outcome]) -> Option<String> {
+        let is_clean = self.violations.is_empty() && self.unchecked.is_empty();
+        if self.verdict(demand) == Verdict::Passed || (self.outcome == Outcome::Skipped && is_clean) {
+            return None;
+        }
+        let marker = if self.deadline_missed && is_clean { "DEADLINE MISSED" } else { "RUN FAILED" };
+        Some(format!("{marker}: {} on {}", self.scenario, self.flavor))
     }
 }
 
@@ -197,9 +216,10 @@ pub async fn one(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
     let variant: String = record.variant.chars().map(|c| if c.is_alphanumeric() { c } else { '-' }).collect();
     let name = format!("{}-{}-{}{variant}", act.name(), plan.flavor, plan.number);
     let played = play(run_dir, plan, &product, &name, &mut record);
-    let played = match tokio::time::timeout(RUN_WITHIN, played).await {
+    let within = RUN_WITHIN + act.duration(plan.ask.duration);
+    let played = match tokio::time::timeout(within, played).await {
         Ok(played) => played,
-        Err(_) => Err(anyhow::anyhow!("the run did not end within {RUN_WITHIN:?}")),
+        Err(_) => Err(anyhow::anyhow!("the run did not end within {within:?}")),
     };
     match played {
         Ok(()) if !record.fault_installed => {
@@ -213,6 +233,7 @@ pub async fn one(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
                 Some(RigError::Failed(_)) => Outcome::RigFailed,
                 None => Outcome::Failed,
             };
+            record.deadline_missed = error.is::<DeadlineMissed>();
             record.reason = format!("{error:#}");
         }
     }
@@ -274,8 +295,15 @@ async fn play(
         act: Some(act),
     };
     let mut stage = Stage::set(setup, record).await?;
+    stage.duration = act.duration(ask.duration);
     let played = act.play(&mut stage).await;
+    if played.is_err() || stage.record.deadline_missed {
+        report_open_operations(&mut stage).await;
+    }
     let judged = judge(&mut stage).await;
+    if let Err(error) = &judged {
+        stage.record.unchecked.push(format!("all checks: {error:#}"));
+    }
     *record = stage.record.clone();
     if let Ok(judgement) = &judged {
         story::write(&run_dir.path().join(format!("{name}-{}", story::FILE)), &stage, judgement)?;
@@ -334,5 +362,48 @@ fn clear(run_dir: &RunDir, name: &str) {
             let _ = std::fs::remove_dir_all(entry.path());
             let _ = std::fs::remove_file(entry.path());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DEMAND: &[Outcome] = &[Outcome::Recovered];
+
+    fn ended(outcome: Outcome) -> Record {
+        Record { outcome, ..Record::begin("kill-primary", Flavor::Mysql, 3, 1, 1) }
+    }
+
+    #[test]
+    fn a_check_that_could_not_run_fails_the_run() {
+        assert_eq!(ended(Outcome::Recovered).verdict(DEMAND), Verdict::Passed);
+        let unchecked = Record { unchecked: vec!["lost-writes".into()], ..ended(Outcome::Recovered) };
+        assert_eq!(unchecked.verdict(DEMAND), Verdict::Broken);
+    }
+
+    #[test]
+    fn only_a_late_run_that_passed_every_check_is_a_missed_deadline() {
+        let marker = |record: &Record| Some(record.failure(DEMAND)?.split_once(':')?.0.to_owned());
+        let late = Record { deadline_missed: true, ..ended(Outcome::Failed) };
+        assert_eq!(marker(&late).as_deref(), Some("DEADLINE MISSED"));
+        let others = [
+            Record { violations: vec!["a write is lost".into()], ..late.clone() },
+            Record { unchecked: vec!["lost-writes".into()], ..late },
+            ended(Outcome::Failed),
+            ended(Outcome::Nothing),
+            ended(Outcome::RigFailed),
+        ];
+        for record in others {
+            assert_eq!(marker(&record).as_deref(), Some("RUN FAILED"), "{record:?}");
+        }
+        assert_eq!((marker(&ended(Outcome::Recovered)), marker(&ended(Outcome::Skipped))), (None, None));
+    }
+
+    #[test]
+    fn a_missed_deadline_is_recognized_under_context() {
+        let error = crate::wait::ensure_in_time(false, "late").context(RigError::Failed("start".into()));
+        let error = error.context("outer").unwrap_err();
+        assert!(error.is::<DeadlineMissed>() && error.is::<RigError>());
     }
 }

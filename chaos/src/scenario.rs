@@ -17,6 +17,7 @@ mod group;
 mod identity;
 mod islands;
 mod left_behind;
+mod maintenance;
 mod members;
 mod mending;
 mod moving;
@@ -57,6 +58,7 @@ use crate::{
 use anyhow::Result;
 use std::fmt;
 use std::pin::Pin;
+use std::time::Duration;
 
 const FILES: &[&[Scenario]] = &[
     of_primaries::ALL,
@@ -95,6 +97,7 @@ const FILES: &[&[Scenario]] = &[
     catch_up::ALL,
     real_servers::ALL,
     desired_state::ALL,
+    maintenance::ALL,
 ];
 
 /// A named story with a fault in it. Unless told otherwise it varies nothing, needs nothing but servers and nodes, plays
@@ -112,6 +115,8 @@ pub struct Scenario {
     pub terms: Terms,
     /// The only flavour that has such a thing; both when absent.
     pub flavor: Option<Flavor>,
+    /// How long a scenario of variable length runs unless `--seconds` is given; zero for the others.
+    pub duration: Duration,
     variants: &'static [&'static str],
     shape: fn(&mut Shape),
     before: Option<Part>,
@@ -156,6 +161,7 @@ impl Scenario {
             },
             terms: Terms { lossless: false, may_overlap: false },
             flavor: None,
+            duration: Duration::ZERO,
             variants: &[],
             shape: |_| (),
             before: None,
@@ -227,6 +233,12 @@ impl Scenario {
     /// Played on this flavour alone.
     pub const fn only_on(mut self, flavor: Flavor) -> Scenario {
         self.flavor = Some(flavor);
+        self
+    }
+
+    /// Makes the scenario run for `stage.duration`, which is `default` unless `--seconds` is given.
+    pub const fn lasting(mut self, default: Duration) -> Scenario {
+        self.duration = default;
         self
     }
 

@@ -2,6 +2,7 @@
 
 mod changes;
 pub mod options;
+mod restore;
 
 use crate::{
     authority,
@@ -97,6 +98,9 @@ impl Server {
 
     fn launch_with(&self, run: &RunDir, more: &[&str]) -> Result<()> {
         let mut args: Vec<OsString> = options::program(&self.install, &self.data, &self.socket);
+        if self.settings.loads_persisted {
+            options::load_persisted(self.flavor(), &mut args);
+        }
         args.extend(options::member(&self.install, &self.settings, self.number, self.place.ip, self.port));
         let own = self.added().clone();
         let added = own.iter().map(String::as_str).chain(more.iter().copied());

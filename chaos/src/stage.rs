@@ -100,6 +100,8 @@ pub struct Stage<'a> {
     pub thawed: Vec<Thawed>,
     /// What the rig did, and when (Unix milliseconds).
     pub told: Vec<(f64, String)>,
+    /// How long a scenario of variable length runs.
+    pub duration: Duration,
 }
 
 /// A recovery must be over within this; tests assert facts, not durations.
@@ -116,7 +118,7 @@ impl<'a> Stage<'a> {
         record.server_options = options::named(flavor, &shape.settings);
         let topology = Topology::start(run_dir, install, net, &shape, &name)
             .await
-            .map_err(|e| RigError::Failed(format!("the {flavor} topology did not start: {e:#}")))?;
+            .context(RigError::Failed(format!("the {flavor} topology did not start")))?;
         let group = Group::start(run_dir, net, kit, nodes, &name).await?;
         let meter = Meter::start(&group);
         let mut stage = Stage {
@@ -139,6 +141,7 @@ impl<'a> Stage<'a> {
             cut_off: Vec::new(),
             thawed: Vec::new(),
             told: Vec::new(),
+            duration: Duration::ZERO,
         };
         stage.get_ready(act).await?;
         Ok(stage)
@@ -245,6 +248,9 @@ impl<'a> Stage<'a> {
                     Some("cancelled") => Outcome::Cancelled,
                     _ => Outcome::Failed,
                 };
+                // A recovery that failed or was cancelled was not merely slow.
+                self.record.deadline_missed = error.is::<wait::DeadlineMissed>()
+                    && newest.as_ref().is_none_or(|r| r.state == "succeeded");
                 let told = newest.map_or_else(
                     || "no recovery is recorded".to_string(),
                     |r| format!("{}: {}", r.state, r.reason),

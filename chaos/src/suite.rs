@@ -102,8 +102,14 @@ impl Suite<'_> {
         let act = Act::Scenario(scenario);
         let flavors = self.ask.flavors.iter().filter(|flavor| act.plays_on(**flavor));
         let Some(flavor) = flavors.choose(&mut self.rng).copied() else { return self.next(end) };
-        let expected = self.took.get(&act.name()).copied().unwrap_or(EXPECTED);
-        (Instant::now() + expected <= end).then_some((act, flavor))
+        let duration = act.duration(self.ask.duration);
+        let expected = self.took.get(&act.name()).copied().unwrap_or(EXPECTED + duration);
+        match Instant::now() + expected <= end {
+            true => Some((act, flavor)),
+            // A long scenario that no longer fits leaves time for shorter ones.
+            false if !duration.is_zero() => self.next(end),
+            false => None,
+        }
     }
 
     async fn play(

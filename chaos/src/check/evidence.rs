@@ -114,6 +114,8 @@ pub struct Evidence {
     pub acks: Vec<Write>,
     /// Row ids on each server that could be asked at the end.
     pub held: BTreeMap<usize, BTreeSet<i64>>,
+    /// Servers that run, but whose rows could not be read.
+    pub unreadable: Vec<usize>,
     /// What the servers' binlogs say.
     pub commits: Vec<Commit>,
     /// The changing statements of Quorate's account; `None` when there are no general logs.
@@ -183,6 +185,7 @@ pub mod samples {
                 cut_off: Vec::new(),
                 acks: Vec::new(),
                 held: BTreeMap::from([(1, BTreeSet::new())]),
+                unreadable: Vec::new(),
                 commits: Vec::new(),
                 statements: Some(Vec::new()),
                 recoveries: Some(Vec::new()),

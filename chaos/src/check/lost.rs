@@ -64,7 +64,11 @@ pub fn check(evidence: &Evidence) -> Verdict {
             named(&holes)
         ));
     }
-    violations.into()
+    // Whether a survivor holds a lost write is unknown if the survivor could not be read.
+    let unread = (!lost.is_empty() && !evidence.unreadable.is_empty()).then(|| {
+        format!("writes are lost, and the rows of servers {:?} could not be read", evidence.unreadable)
+    });
+    Verdict { unread, ..violations.into() }
 }
 
 /// Lost ones of a server that has a held one sent after they were acknowledged: several clients' ids say nothing of the
@@ -146,5 +150,7 @@ mod tests {
     fn nobody_to_ask_is_no_pass() {
         let silent = Evidence { held: BTreeMap::new(), ..story(4) };
         assert!(check(&silent).unread.is_some());
+        assert!(check(&Evidence { unreadable: vec![3], ..story(3) }).unread.is_some());
+        assert_eq!(check(&Evidence { unreadable: vec![3], ..story(4) }), Verdict::default());
     }
 }

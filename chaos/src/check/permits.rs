@@ -8,6 +8,7 @@
 //! - a standing order against a server, from the publication (or the failure) that issued it until that server is rejoined
 //!   or becomes a candidate: any node.
 //! - the call of a witness: any one node.
+//! - the adoption of the cluster: the reconciler's own statements, by role (`grants/reconciler.rs`).
 //! - a step that the record says ended *unknown* may land later: through a link that was cut, or on a server that was
 //!   frozen. Told as a note.
 //!
@@ -21,15 +22,23 @@ use super::{
     Verdict,
     evidence::{Event, Evidence, Statement},
 };
-pub use grants::is_care;
-use grants::{Grant, grants};
+use grants::{
+    Grant, grants, is_care,
+    reconciler::{is_persisting, is_probe_write},
+};
 
 /// The wall time of an event has whole milliseconds.
 const ROUNDED_MS: f64 = 1.0;
 
+/// Returns whether `sql` is sent to every managed cluster, even when nothing is wrong.
+pub fn is_routine(sql: &str) -> bool {
+    is_care(sql) || is_probe_write(sql) || is_persisting(sql)
+}
+
 pub fn check(evidence: &Evidence) -> Verdict {
     let Some(statements) = &evidence.statements else {
-        return Verdict::unread("the servers kept no general log");
+        let note = "permits: switched off by `--evidence light`, which keeps no general logs";
+        return Verdict { notes: vec![note.into()], ..Verdict::default() };
     };
     let (Some(recoveries), Some(events)) = (&evidence.recoveries, &evidence.events) else {
         return Verdict::unread("no node told the recoveries and events");
@@ -56,12 +65,13 @@ fn tell_late(statement: &Statement, grants: &[Grant]) -> Option<String> {
 
 fn accuse(statement: &Statement, grants: &[Grant]) -> Option<String> {
     let Statement { server, node, sql, .. } = statement;
+    // A probe write may hang, so it has a session of its own, which does not hold a node's session lock.
+    if (node.is_some() || is_probe_write(sql)) && grants.iter().any(|grant| grant.allows(statement)) {
+        return None;
+    }
     let Some(node) = node else {
         return Some(format!("server {server} was sent over a session without a mark: {sql}"));
     };
-    if grants.iter().any(|grant| grant.allows(statement)) {
-        return None;
-    }
     let near = grants.iter().filter(|grant| grant.covers(statement)).map(|grant| grant.name.clone());
     let near: Vec<String> = near.collect();
     Some(match near.is_empty() {
@@ -233,9 +243,42 @@ mod tests {
     }
 
     #[test]
+    fn the_reconciler_may_send_only_its_own_statements_and_only_by_role() {
+        let allowed = |statement: Statement| {
+            let mut evidence = sent(vec![statement]);
+            let events = evidence.events.as_mut().unwrap();
+            events.insert(0, event(5, 100.0, "discovered", None, None));
+            events.push(event(20, 1300.0, "rejoined", Some(A), Some(10)));
+            count(&evidence) == 0
+        };
+        // Server 1 is the primary at 500 ms, and server 2 at 5000 ms.
+        let servers = |sql: &str, at_ms| [1, 2, 3].map(|server| allowed(statement(server, 3, at_ms, sql)));
+        let probe = "INSERT INTO quorate.write_probe (id) SELECT 1 FROM DUAL WHERE @@global.read_only=0";
+        assert_eq!(servers(probe, 50.0), [false; 3]);
+        assert_eq!(
+            (servers(probe, 500.0), servers(probe, 5000.0)),
+            ([true, false, false], [false, true, false])
+        );
+        assert!(allowed(Statement { node: None, ..statement(1, 3, 500.0, probe) }));
+        assert!(!allowed(Statement { node: None, ..statement(3, 3, 500.0, probe) }));
+        assert_eq!(servers("SET GLOBAL rpl_semi_sync_source_enabled=OFF", 5000.0), [true, false, true]);
+        assert_eq!(servers("SET PERSIST_ONLY super_read_only=ON", 5000.0), [true; 3]);
+        let with_more = format!("{probe}; SET GLOBAL read_only=OFF");
+        for sql in [
+            "SET PERSIST_ONLY read_only=OFF",
+            "SET PERSIST read_only=ON",
+            "SET GLOBAL read_only=OFF",
+            &with_more,
+        ] {
+            assert_eq!(servers(sql, 5000.0), [false; 3], "{sql}");
+        }
+    }
+
+    #[test]
     fn without_general_logs_nothing_is_judged() {
         let unread = Evidence { statements: None, ..Evidence::failover() };
-        assert!(check(&unread).unread.is_some());
+        assert!(check(&unread).notes[0].contains("switched off"));
+        assert!(check(&Evidence { events: None, ..Evidence::failover() }).unread.is_some());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 pub fn check(evidence: &Evidence) -> Verdict {
     let Some(states) = &evidence.states else {
-        return Verdict::unread("no leader told what the nodes hold");
+        return Verdict::unread("no node told what the nodes hold");
     };
     let mut by_index: BTreeMap<u64, Vec<_>> = BTreeMap::new();
     for state in states {

@@ -15,6 +15,7 @@ use crate::{
 use anyhow::Result;
 use clap::Args;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// What is common to them.
 #[derive(Args)]
@@ -36,6 +37,9 @@ pub struct PlayArgs {
     /// Nodes without TLS on their ports
     #[arg(long)]
     pub plaintext: bool,
+    /// How long a scenario of variable length runs (random-maintenance: 300 by default)
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    pub seconds: Option<u64>,
 }
 
 impl PlayArgs {
@@ -54,6 +58,7 @@ impl PlayArgs {
             build: self.stage.build(),
             depth,
             tls: !self.plaintext,
+            duration: self.seconds.map(Duration::from_secs),
         }
     }
 }

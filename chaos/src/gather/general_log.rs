@@ -12,12 +12,13 @@ const STAMP: &str = "/* rig ";
 /// What is written behind a `KILL` that ends another session of Quorate's account.
 pub const OWN: &str = "/* Quorate's own */";
 /// A statement is kept to this length.
-const SQL_MAX: usize = 300;
+const SQL_MAX: usize = 1_000;
 
 /// Statements that change a server or its data.
-const CHANGING: [&str; 20] = [
+const CHANGING: [&str; 21] = [
     "SET GLOBAL",
     "SET PERSIST",
+    "SET PERSIST_ONLY",
     "SET @@GLOBAL",
     "START SLAVE",
     "START REPLICA",

@@ -4,7 +4,7 @@
 
 use super::{Scenario, undisturbed::write_on};
 use crate::{flavor::Flavor, record::Outcome, server::Server, sql::Db, stage::Stage, wait};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
 
 /// What is played here.
@@ -61,7 +61,7 @@ pub async fn on_candidate(stage: &mut Stage<'_>) -> Result<()> {
         stage.record.violations.push("the replica under the lock was promoted".into());
     }
     let is_soon = stage.record.first_write_ms.is_some_and(|ms| ms <= SOON.as_secs_f64() * 1_000.0);
-    ensure!(is_soon, "the lock on one replica held the failover up");
+    wait::ensure_in_time(is_soon, "the lock on one replica held the failover up")?;
     unlock(stage, &mut backup).await?;
     if stage.primary != 2 {
         return stage.topology.wait_follows(&locked, &stage.primary(), PATIENT).await;
@@ -88,8 +88,7 @@ pub async fn on_only_one(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await?;
     let write = stage.client().first_elsewhere(1, since);
     let is_soon = write.is_some_and(|write| write.at.saturating_duration_since(free) <= SOON);
-    ensure!(is_soon, "it was free, and not promoted at once");
-    Ok(())
+    wait::ensure_in_time(is_soon, "it was free, and not promoted at once")
 }
 
 /// Somebody switches over to the one under the lock: refused, with the reason, while writes go on; and done when it is free.

@@ -2,7 +2,7 @@
 
 use super::{Scenario, of_primaries};
 use crate::{node::Node, stage::Stage, wait};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::sync::Arc;
@@ -80,10 +80,11 @@ async fn frozen_node(stage: &mut Stage<'_>) -> Result<()> {
     let words = ["--timeout", "2s", "nodes", "status"];
     let (code, said) = stage.group.run(&[frozen.endpoint()], &words, 30).await?;
     let took = asked.elapsed();
-    ensure!(
-        code != 0 && took < Duration::from_secs(6),
-        "--timeout 2s: exit code {code} after {took:?}: {said}"
-    );
+    // 124 and 137 come from the rig's `timeout`: the command hung.
+    if [0, 124, 137].contains(&code) {
+        stage.record.violations.push(format!("--timeout 2s at a frozen node: exit code {code}: {said}"));
+    }
+    wait::ensure_in_time(took < Duration::from_secs(6), format!("--timeout 2s took {took:?}: {said}"))?;
     // Long enough for the others to give their connections up and to dial anew.
     stage.await_nothing(Duration::from_secs(8).saturating_sub(asked.elapsed())).await?;
     frozen.signal(Signal::CONT)?;
@@ -121,14 +122,19 @@ async fn stalling_disk(stage: &mut Stage<'_>) -> Result<()> {
     let after = stage.group.json(&["nodes", "status"]).await?;
     stage.say(format!("{met} syncs of node {} stalled", node.id));
     for what in ["leader", "term"] {
-        ensure!(before[what] == after[what], "the {what} changed from {} to {}", before[what], after[what]);
+        // An election means that heartbeats missed their deadline.
+        let changed = format!("the {what} changed from {} to {}", before[what], after[what]);
+        wait::ensure_in_time(before[what] == after[what], changed)?;
     }
     let index = |status: &Value| status["log_index"].as_u64().context("no log index");
     let written = index(&after)?.saturating_sub(index(&before)?);
-    ensure!(written <= CHANGES + OWN_ENTRIES, "{written} log entries for {CHANGES} changes");
+    if written > CHANGES + OWN_ENTRIES {
+        stage.record.violations.push(format!("{written} log entries for {CHANGES} changes"));
+    }
     // A node that waits for its disk pauses at each change; a busy machine makes any node pause now and then.
     let paused = pauses(&node)? - paused_before;
-    ensure!(paused < CHANGES / 2, "node {} was held up {paused} times in {CHANGES} changes", node.id);
+    let held_up = format!("node {} was held up {paused} times in {CHANGES} changes", node.id);
+    wait::ensure_in_time(paused < CHANGES / 2, held_up)?;
     of_primaries::kill(stage).await
 }
 

@@ -7,7 +7,7 @@ use crate::{
     topology::Shape,
     wait,
 };
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use rand::Rng;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -106,7 +106,9 @@ async fn arranged(stage: &mut Stage<'_>) -> Result<()> {
         if let Some(id) = started["id"].as_u64() {
             let ended = ended(stage, id).await?;
             stage.say(format!("{jobs} servers moved in {} ms: {}", millis(began.elapsed()), ended["state"]));
-            ensure!(ended["state"] == "done", "operation {id} did not succeed: {ended}");
+            if ended["state"] != "done" {
+                stage.record.violations.push(format!("operation {id} did not succeed: {ended}"));
+            }
         }
         for (server, source) in edges {
             let (server, source) = (stage.topology.server(server), stage.topology.server(source));

@@ -2,7 +2,7 @@
 
 use super::{Scenario, sent};
 use crate::{net::firewall::Cut, record::Outcome, stage::Stage, wait};
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use std::time::Duration;
 
 /// What is played here.
@@ -64,7 +64,9 @@ pub async fn witness_clears(stage: &mut Stage<'_>) -> Result<()> {
     let calls = stage.group.events().await?;
     let calls =
         calls.iter().filter(|e| e["kind"] == "witness" && e["text"] != "its receiver was restarted").count();
-    ensure!(calls == 1, "{calls} witnesses were called in one episode");
+    if calls != 1 {
+        stage.record.violations.push(format!("{calls} witnesses were called in one episode"));
+    }
     for replica in stage.topology.others(1) {
         if replica.replica_status().await.is_none_or(|status| !status.is_running()) {
             stage.record.violations.push(format!("{replica} does not replicate any more"));

@@ -2,7 +2,7 @@
 
 use super::{Scenario, moving::can_move, sent};
 use crate::{record::Outcome, server::Server, stage::Stage, wait};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +26,14 @@ async fn only_observed(stage: &mut Stage<'_>) -> Result<()> {
     stage.client().rest(true);
     let (old, replicas) = (stage.primary(), stage.topology.others(stage.primary));
     stage.topology.wait_equal(&old, &replicas, SOON).await?;
+    let first_term = stage.group.term().await?;
     stage.mark_fault();
     old.kill().await?;
     stage.fault_is_in_place();
     let seen = observation(stage, |_| true).await?;
     stage.await_nothing(WATCHED).await?;
     sent::accuse(stage)?;
-    told_once(stage).await?;
+    told_once(stage, first_term).await?;
 
     let would = seen["would_promote"].as_str().context("Quorate would have promoted nobody")?.to_owned();
     let chosen = replicas.iter().find(|server| server.address() != would).context("no other replica")?;
@@ -57,11 +58,14 @@ async fn observation(stage: &Stage<'_>, told: impl Fn(&Value) -> bool) -> Result
 }
 
 /// Whoever is called at night reads the reason once, not a page of it.
-async fn told_once(stage: &Stage<'_>) -> Result<()> {
+async fn told_once(stage: &mut Stage<'_>, first_term: u64) -> Result<()> {
     let events = stage.group.events().await?;
     let refusals = events.iter().filter(|event| event["kind"] == "recovery_refused").count();
-    // Each leader tells it once, and on a busy machine the leader changes: that breaks no promise.
-    ensure!(refusals == 1, "one failure was refused {refusals} times");
+    // Each leader reports the refusal once.
+    let terms = 1 + stage.group.term().await? - first_term;
+    if !(1..=terms).contains(&(refusals as u64)) {
+        stage.record.violations.push(format!("one failure was refused {refusals} times in {terms} terms"));
+    }
     Ok(())
 }
 

@@ -26,6 +26,8 @@ pub struct Settings {
     pub durable: bool,
     /// Come back read-only after a restart. Off as in most shops, so that a returned old primary accepts writes.
     pub restart_read_only: bool,
+    /// MySQL loads what `SET PERSIST` wrote, which it ignores under `--no-defaults`.
+    pub loads_persisted: bool,
     /// Write every statement to a file, for scenarios that show what was *not* sent.
     pub general_log: bool,
     /// `replica_net_timeout`; the server's default of 60 s when absent.
@@ -36,6 +38,15 @@ pub struct Settings {
     pub greeting: Option<&'static str>,
     /// Further options of some servers, by number.
     pub own: Vec<(usize, String)>,
+}
+
+const NO_DEFAULTS: &str = "--no-defaults";
+
+/// Changes a command line so that MySQL loads its persisted settings, and still reads no option file of this machine.
+pub fn load_persisted(flavor: Flavor, args: &mut [OsString]) {
+    if let Some(option) = args.iter_mut().find(|option| flavor == Flavor::Mysql && **option == NO_DEFAULTS) {
+        *option = "--defaults-file=/dev/null".into();
+    }
 }
 
 /// Where the program finds its own files, and its data.
@@ -52,7 +63,7 @@ pub fn base(install: &Install, data: &Path) -> Vec<OsString> {
     // Where it cannot be made, the server says so in its own log.
     let _ = std::fs::create_dir_all(&tmp);
     let mut args = vec![
-        OsString::from("--no-defaults"),
+        OsString::from(NO_DEFAULTS),
         "--user=root".into(),
         with("basedir", &install.basedir),
         with("plugin-dir", &install.plugins),

@@ -1,6 +1,7 @@
 //! What the group's record allows: who may send what to which server, and when.
 
 mod operations;
+pub mod reconciler;
 
 use super::{Event, Evidence, ROUNDED_MS, Statement};
 use crate::gather::general_log::OWN;
@@ -86,6 +87,7 @@ pub fn grants(
     grants.extend(witnesses(evidence, events));
     grants.extend(operations::operations(events));
     grants.extend(marks(events));
+    grants.extend(reconciler::grants(evidence, events));
     grants.extend(isolation(events));
     grants.extend(recoveries.iter().filter_map(|recovery| afterwards(evidence, recovery, events)));
     grants
@@ -114,12 +116,14 @@ fn is_forgetting(sql: &str) -> bool {
     sql.split(';').filter(|part| crate::gather::general_log::is_changing(part)).all(is_part)
 }
 
-/// Whether every changing part of it lets a scheduled event run.
+/// Returns whether every changing part of `sql` sets the status of a scheduled event or starts the scheduler.
 fn is_waking(sql: &str) -> bool {
     let is_part = |part: &str| {
         let part = part.trim().to_uppercase();
         part == "SET GLOBAL EVENT_SCHEDULER=ON"
-            || part.starts_with("ALTER DEFINER=") && part.contains(" EVENT ") && part.ends_with(" ENABLE")
+            || part.starts_with("ALTER DEFINER=")
+                && part.contains(" EVENT ")
+                && (part.ends_with(" ENABLE") || part.ends_with(" DISABLE"))
     };
     sql.split(';').filter(|part| crate::gather::general_log::is_changing(part)).all(is_part)
 }

@@ -1,0 +1,70 @@
+//! What the reconciler may send without an operation: a few known statements, each only to a server in the right role.
+
+use super::{Event, Evidence, Grant};
+use crate::gather::general_log::is_changing;
+
+/// A statement that was sent just before a change of primary may be logged just after it.
+const IN_FLIGHT_MS: f64 = 1_000.0;
+
+/// Returns the grants from the cluster's adoption on. Each change of primary moves those that depend on a role.
+pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
+    let Some(adopted) = events.iter().find(|event| event.kind == "discovered") else { return Vec::new() };
+    let persist = Grant::any("the persisting of boot settings".into(), adopted.time_ms, f64::INFINITY);
+    let mut grants = vec![Grant { only: Some(is_persisting), ..persist }];
+    let names_primary = |event: &&Event| {
+        event.kind == "published" || (event.kind == "discovered" && event.text.contains(" is the primary"))
+    };
+    let changes = events.iter().filter(names_primary);
+    let changes =
+        changes.map(|event| (event.time_ms, event.server.as_deref().and_then(|at| evidence.number(at))));
+    let primaries: Vec<(f64, Option<usize>)> =
+        [(adopted.time_ms, Some(1))].into_iter().chain(changes).collect();
+    for (at, (from_ms, primary)) in primaries.iter().enumerate() {
+        let to_ms = primaries.get(at + 1).map_or(f64::INFINITY, |(next_ms, _)| next_ms + IN_FLIGHT_MS);
+        for server in 1..=evidence.servers.len() {
+            let (role, only): (&str, fn(&str) -> bool) = match Some(server) == *primary {
+                true => ("primary", |sql| is_probe_write(sql) || is_releasing_commits(sql)),
+                false => ("replica", is_disabling_source_side),
+            };
+            let grant =
+                Grant::any(format!("the reconciling of server {server} as a {role}"), *from_ms, to_ms);
+            grants.push(Grant { server: Some(server), only: Some(only), ..grant });
+        }
+    }
+    grants
+}
+
+/// Returns whether every part of `sql` that changes a server passes `test`, which is given the part in upper case.
+fn all_changes(sql: &str, test: impl Fn(&str) -> bool) -> bool {
+    sql.split(';').filter(|part| is_changing(part)).all(|part| test(&part.trim().to_uppercase()))
+}
+
+/// Returns whether `sql` only writes the probe row on an idle primary, or creates its table.
+pub fn is_probe_write(sql: &str) -> bool {
+    all_changes(sql, |part| {
+        part == "CREATE DATABASE IF NOT EXISTS QUORATE"
+            || part.starts_with("CREATE TABLE IF NOT EXISTS QUORATE.WRITE_PROBE ")
+            || (part.starts_with("INSERT INTO QUORATE.WRITE_PROBE ") && part.contains("@@GLOBAL.READ_ONLY"))
+    })
+}
+
+/// Returns whether `sql` only persists read-only or semi-sync for the next start, and leaves the running server as it is.
+pub fn is_persisting(sql: &str) -> bool {
+    all_changes(sql, |part| {
+        part.strip_prefix("SET PERSIST_ONLY ").is_some_and(|setting| {
+            ["READ_ONLY=ON", "SUPER_READ_ONLY=ON"].contains(&setting) || setting.starts_with("RPL_SEMI_SYNC_")
+        })
+    })
+}
+
+fn is_releasing_commits(sql: &str) -> bool {
+    all_changes(sql, |part| {
+        part == "DROP VIEW IF EXISTS QUORATE.RELEASE_COMMITS" || part.starts_with("KILL QUERY ID ")
+    })
+}
+
+fn is_disabling_source_side(sql: &str) -> bool {
+    const DISABLING: [&str; 2] =
+        ["SET GLOBAL RPL_SEMI_SYNC_SOURCE_ENABLED=OFF", "SET GLOBAL RPL_SEMI_SYNC_MASTER_ENABLED=OFF"];
+    all_changes(sql, |part| DISABLING.contains(&part))
+}
