@@ -25,6 +25,7 @@ mod fences;
 mod opening;
 mod pause;
 mod stages;
+mod stalled;
 mod undo;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -218,6 +219,8 @@ pub struct Machine {
     /// Steps of the present stage that must end before it does.
     sets: Sets,
     fence_ends: BTreeMap<u64, StepEnd>,
+    /// The fence must disconnect the old primary's clients before the receivers are stopped.
+    awaits_cut_off: bool,
     /// What may still happen to the old primary.
     fences: Fences,
     /// When it is fenced once more, where the opening takes so long.
@@ -272,7 +275,10 @@ pub struct Machine {
 
 impl Machine {
     /// A machine for a committed recovery.
-    pub fn new(recovery: Recovery, policy: Policy, now_ms: u64) -> Self {
+    pub fn new(recovery: Recovery, mut policy: Policy, now_ms: u64) -> Self {
+        if stalled::commits_were_stalled(&recovery) {
+            policy.revoke_deadline_ms = policy.revoke_deadline_ms.max(stalled::FENCE_MIN_MS);
+        }
         let decision = recovery.decision.clone();
         let intent_committed = matches!(recovery.phase, Phase::Intent | Phase::Published);
         Self {
@@ -287,6 +293,7 @@ impl Machine {
             running: BTreeMap::new(),
             sets: Sets::default(),
             fence_ends: BTreeMap::new(),
+            awaits_cut_off: false,
             fences: Fences::default(),
             fence_again_ms: 0,
             decision,

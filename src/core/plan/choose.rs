@@ -239,6 +239,7 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
     if state.feature_level >= DESIRED_STATE_LEVEL {
         decision.special = SpecialCases {
             catch_ups,
+            suspended_delays: catch_up::suspended_delays(state, recovery, sets),
             ahead: Vec::new(),
             purged_errant: best.purged_errant.clone(),
             candidate_in_downtime: state.downtimes.contains_key(&best.member.server),

@@ -2,7 +2,7 @@
 
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Event, Machine, Purpose, Running, Stage},
+        operation::promotion::{Context, Effect, Event, Machine, Purpose, Running, Stage, stalled},
         replicated::{
             Outcome,
             recovery::{Phase, StepRecord},
@@ -224,7 +224,11 @@ impl Machine {
             return self.maybe_finish_undo(context);
         }
         let clearing = matches!(self.stage, Stage::New | Stage::Clear);
+        // A primary whose stalled commits were killed by the fence looks healthy.
+        let was_cut_off = stalled::commits_were_stalled(&self.recovery)
+            && (self.awaits_cut_off || self.fence_ends.values().any(StepEnd::is_done));
         if clearing
+            || was_cut_off
             || self.is_switchover()
             || self.stage >= Stage::Commit
             || self.recovery.requested_by.is_some()

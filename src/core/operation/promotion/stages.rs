@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Machine, Purpose, Stage},
+        operation::promotion::{Context, Effect, Machine, Purpose, Stage, stalled},
         plan::choose::{self, ahead, second_tier},
         replicated::{
             Change,
@@ -78,11 +78,20 @@ impl Machine {
 
     pub(super) fn start_revoke(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Revoke, context.now_ms);
-        let revoked: Vec<Revoked> = self.usable(self.recovery.revoked.clone());
+        self.awaits_cut_off = stalled::commits_were_stalled(&self.recovery);
         let mut effects = Vec::new();
         if !planted(Mistake::FenceAfterPromote) {
             effects.push(self.fence_everywhere(context));
         }
+        if !self.awaits_cut_off {
+            effects.extend(self.stop_receivers(context));
+        }
+        effects
+    }
+
+    pub(super) fn stop_receivers(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        let revoked: Vec<Revoked> = self.usable(self.recovery.revoked.clone());
+        let mut effects = Vec::new();
         for Revoked { target, channel } in revoked {
             let action = if self.is_fed(&target.server, context) {
                 Action::ReadFacts
@@ -120,6 +129,9 @@ impl Machine {
     pub(super) fn maybe_decide(&mut self, context: &Context<'_>) -> Vec<Effect> {
         if !matches!(self.stage, Stage::Revoke | Stage::Fence) {
             return Vec::new();
+        }
+        if self.awaits_cut_off {
+            return self.after_cut_off(context);
         }
         if let Some(how) = self.alive_and_fenced() {
             return self.start_undo(how, context);
@@ -184,7 +196,7 @@ impl Machine {
 
     /// A fence that succeeded in an automatic failover means that the primary lives: nothing may be promoted (P4).
     fn alive_and_fenced(&self) -> Option<String> {
-        if self.recovery.kind != Kind::Failover {
+        if self.recovery.kind != Kind::Failover || stalled::commits_were_stalled(&self.recovery) {
             return None;
         }
         let node = self.fence_ends.iter().find(|(_, end)| end.is_done()).map(|(node, _)| node)?;

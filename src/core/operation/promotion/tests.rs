@@ -6,6 +6,7 @@ mod dry_run;
 mod fences;
 mod forced;
 mod opening;
+mod stalled;
 mod too_few_ackers;
 mod witness;
 mod world;

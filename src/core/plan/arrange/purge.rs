@@ -14,13 +14,16 @@ pub fn first_kept(fleet: &Fleet<'_>, seat: &Seat<'_>, until: &str) -> Result<Str
     for replica in fleet.replicas_of(&seat.member.server) {
         let name = &replica.member.address;
         let Some(file) = oldest_needed(replica) else {
-            let why = format!("{name} replicates from {address} and does not say which binlog it still needs");
+            let why =
+                format!("{name} replicates from {address} and does not say which binlog it still needs");
             return Err(Refusal::Invalid(why));
         };
         needed.push((file, name));
     }
     match (needed.into_iter().min_by_key(|(file, _)| order(file)), until) {
-        (None, "") => Err(Refusal::Invalid(format!("{address} has no replicas; name the binlog with --before"))),
+        (None, "") => {
+            Err(Refusal::Invalid(format!("{address} has no replicas; name the binlog with --before")))
+        }
         (Some((file, _)), "") => Ok(file.to_owned()),
         (Some((file, replica)), until) if order(file) < order(until) => Err(Refusal::Invalid(format!(
             "{replica} still reads {file} of {address}, or has not executed all of it, and that is before {until}"
@@ -34,9 +37,9 @@ pub fn first_kept(fleet: &Fleet<'_>, seat: &Seat<'_>, until: &str) -> Result<Str
 /// move its applier's position refers to the files of its former source.
 pub fn delayed_replicas(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Vec<(String, GtidSet)> {
     let others = fleet.cluster.members.keys().filter(|server| **server != seat.member.server);
-    let delayed = others.filter_map(|server| fleet.seat(server).ok()).filter(|other| {
-        other.receives().is_some_and(|channel| channel.delay_s > 0 && channel.by_gtid)
-    });
+    let delayed = others
+        .filter_map(|server| fleet.seat(server).ok())
+        .filter(|other| other.receives().is_some_and(|channel| channel.delay_s > 0 && channel.by_gtid));
     // No replica needs the errant transactions of the server that is purged.
     let errant = seat.facts.zip(fleet.primary()).map(|(facts, primary)| super::rules::errant(facts, primary));
     let executed = |replica: &Seat<'_>| {

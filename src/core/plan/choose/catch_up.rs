@@ -89,6 +89,24 @@ pub(super) fn assign(
     }
 }
 
+/// Returns the donors of earlier attempts to replace this primary whose delay is still suspended. Such a channel replicates by
+/// binlog coordinates. A donor that was not read may be in that state, too.
+pub(super) fn suspended_delays(state: &State, recovery: &Recovery, sets: &Sets) -> Vec<(ServerId, u64)> {
+    let attempts = state.recoveries.values().filter(|earlier| {
+        earlier.id != recovery.id && earlier.epoch == recovery.epoch && earlier.cluster == recovery.cluster
+    });
+    let catch_ups =
+        attempts.filter_map(|earlier| earlier.decision.as_ref()).flat_map(|d| &d.special.catch_ups);
+    let is_suspended = |catch_up: &&CatchUp| {
+        let facts = sets.facts.get(&catch_up.donor.server);
+        facts.is_none_or(|facts| {
+            facts.channel(&catch_up.donor_channel).is_some_and(|channel| !channel.by_gtid)
+        })
+    };
+    let delay = |catch_up: &CatchUp| Some((catch_up.donor.server.clone(), catch_up.restore_delay_s?));
+    catch_ups.filter(is_suspended).filter_map(delay).collect()
+}
+
 fn donor<'a>(
     state: &State,
     cluster: &Cluster,

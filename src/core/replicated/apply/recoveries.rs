@@ -178,6 +178,14 @@ impl State {
     fn check_evidence(&self, start: &StartRecovery) -> Result<Code, Refusal> {
         let question = self.question(&start.cluster, start.epoch, &start.subject);
         let agreed = agreement::agree(&question, &start.evidence)?;
+        let stalled_for_ms = self.policy_of(&start.cluster).failover_stalled_commits_ms;
+        if start.kind == Kind::Failover
+            && !agreement::is_failover_due(&agreed, self.voters.len(), &start.evidence, stalled_for_ms)
+        {
+            let why =
+                "commits have not been stalled for as long as policy `failover_stalled_commits_ms` requires";
+            return Err(Refusal::Invalid(why.into()));
+        }
         match agreed.class == start.class {
             true => Ok(agreed.code),
             false => Err(Refusal::Invalid(format!("the voters agree on class {}", agreed.class))),

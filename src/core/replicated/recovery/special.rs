@@ -18,6 +18,8 @@ pub struct SpecialCases {
     /// Every catch-up that this recovery has decided on, oldest first. Earlier ones stay listed because their servers may have
     /// been changed.
     pub catch_ups: Vec<CatchUp>,
+    /// Donors of cancelled recoveries that have not got their delay back, each with that delay in seconds.
+    pub suspended_delays: Vec<(ServerId, u64)>,
     /// Replicas that hold transactions which the new primary will lack. They are not re-pointed.
     pub ahead: Vec<ServerId>,
     /// Errant transactions of the candidate that its binlogs may no longer contain. Its replicas skip those that are purged.
@@ -56,7 +58,9 @@ impl SpecialCases {
     /// Returns the delay that `server` must get back, if it was a donor whose channel may have been changed.
     pub fn delay_to_restore(&self, server: &ServerId) -> Option<u64> {
         let as_donor = self.catch_ups.iter().filter(|catch_up| catch_up.donor.server == *server);
-        as_donor.filter_map(|catch_up| catch_up.restore_delay_s).max()
+        let inherited =
+            self.suspended_delays.iter().filter(|(donor, _)| donor == server).map(|(_, seconds)| *seconds);
+        as_donor.filter_map(|catch_up| catch_up.restore_delay_s).chain(inherited).max()
     }
 }
 

@@ -66,6 +66,18 @@ fn a_donor_that_need_not_give_up_its_delay_is_preferred() {
 }
 
 #[test]
+fn a_delay_that_a_cancelled_attempt_left_suspended_is_restored() {
+    let mut case = db3_ahead();
+    delayed(&mut case);
+    let cancelled = Recovery { id: 7, decision: case.decide().ok(), ..case.recovery.clone() };
+    case.state.recoveries.insert(7, cancelled);
+    (2..=4).for_each(|n| case.holds(n, 12));
+    assert_eq!(case.decide().unwrap().special.delay_to_restore(&id(3)), None, "the undo has restored it");
+    (case.channel(3).delay_s, case.channel(3).by_gtid) = (0, false);
+    assert_eq!(case.decide().unwrap().special.delay_to_restore(&id(3)), Some(3_600));
+}
+
+#[test]
 fn a_server_that_cannot_pass_its_transactions_on_is_taken_out_of_service() {
     type Obstacle = fn(&mut Case);
     let obstacles: [(&str, Obstacle); 4] = [

@@ -1,0 +1,34 @@
+//! The failover away from a primary whose commits are stalled.
+
+use super::*;
+use crate::core::analysis::{Code, commit_stall::FENCE_WAS_BLOCKED};
+
+fn stalled_world(fence: StepEnd) -> World {
+    let mut world = World::new(Kind::Failover, None);
+    let recovery = Recovery { code: Some(Code::PrimaryCannotCommit), ..world.recovery().clone() };
+    (world.machine, world.fence) = (Machine::new(recovery, Policy::default(), world.now_ms), fence);
+    world
+}
+
+#[test]
+fn no_receiver_is_stopped_before_the_fence_has_ended() {
+    let mut world = stalled_world(StepEnd::Done(StepReport::default()));
+    assert!(matches!(world.feed(Event::Begin { resumed: false })[..], [Effect::FenceEverywhere { .. }]));
+    world.wait(2_000);
+    assert_eq!(world.trace, [""; 0]);
+}
+
+#[test]
+fn a_stalled_primary_is_replaced_only_after_its_clients_were_disconnected() {
+    let cut_off = StepReport { note: FENCE_WAS_BLOCKED.into(), ..StepReport::default() };
+    for (fence, ending) in [
+        (StepEnd::Done(cut_off), Ending::Succeeded),
+        (StepEnd::Unknown { why: "read_only hangs".into() }, Ending::Succeeded),
+        (StepEnd::Done(StepReport::default()), Ending::Cancelled),
+        (StepEnd::Refused { why: "no session".into() }, Ending::Cancelled),
+    ] {
+        let mut world = stalled_world(fence.clone());
+        assert!(world.run(false));
+        assert_eq!(world.recovery().ending, Some(ending), "{fence}");
+    }
+}
