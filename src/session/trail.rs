@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use mysql_async::{BinlogStreamRequest, Sid};
+use mysql_async::{
+    BinlogStreamRequest, Sid,
+    binlog::events::{Event, GtidEvent},
+};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Session, SessionError, literal};
@@ -22,6 +25,7 @@ const FILES_MAX: usize = 5;
 const QUERY: u8 = 2;
 const TABLE_MAP: u8 = 19;
 const GTID: u8 = 33;
+const TAGGED_GTID: u8 = 42;
 const MARIADB_GTID: u8 = 162;
 
 impl Session {
@@ -54,7 +58,11 @@ impl Session {
         while let Some(event) = timeout_at(until, stream.next()).await.map_err(silent)? {
             let event = event?;
             let (header, data) = (event.header(), event.data());
-            if let Some(gtid) = named(header.event_type_raw(), header.server_id(), data) {
+            let gtid = match header.event_type_raw() {
+                TAGGED_GTID => Some(tagged_gtid(&event)?),
+                other => named(other, header.server_id(), data),
+            };
+            if let Some(gtid) = gtid {
                 let name = GtidSet::parse(self.flavor(), &gtid).ok();
                 is_wanted = name.is_some_and(|name| wanted.contains(&name));
                 if is_wanted && found.len() == TOLD_MAX {
@@ -132,6 +140,14 @@ fn named(event: u8, server_id: u32, data: &[u8]) -> Option<String> {
     }
 }
 
+/// Returns the `uuid:tag:number` of a tagged transaction (MySQL 8.3 and later).
+fn tagged_gtid(event: &Event) -> Result<String, SessionError> {
+    let unreadable = |error| SessionError::Protocol(format!("a tagged GTID event cannot be read: {error}"));
+    let gtid: GtidEvent = event.read_event().map_err(unreadable)?;
+    let tag = gtid.tag().map(|tag| format!("{tag}:")).unwrap_or_default();
+    Ok(format!("{}:{tag}{}", uuid::Uuid::from_bytes(gtid.sid()), gtid.gno()))
+}
+
 /// Number and flags; then database and table, each with its length before it and a zero behind it.
 fn table(data: &[u8]) -> Option<String> {
     let text = |at: usize| {
@@ -143,7 +159,7 @@ fn table(data: &[u8]) -> Option<String> {
     Some(tame(&format!("{database}.{table}"), STATEMENT_MAX))
 }
 
-/// A set as the protocol has it. Tagged ones cannot be named there: the server sends them, and they are passed over.
+/// Returns a set in the form that the replication protocol uses.
 fn sids(set: &GtidSet) -> Vec<Sid<'static>> {
     set.to_string().split(',').filter_map(|of_source| of_source.trim().parse().ok()).collect()
 }

@@ -39,8 +39,8 @@ struct Walk {
     writer: u32,
     /// `server_id` of whose binlogs these are.
     own: u32,
-    /// Where the last event ended.
-    end: u64,
+    /// Where the last event ended; `None` if the server did not say.
+    end: Option<u64>,
 }
 
 /// Where a walk may end.
@@ -75,7 +75,8 @@ impl Walk {
 /// An event, as far as it matters here.
 struct Event {
     position: u64,
-    end: u64,
+    /// `None` if `End_log_pos` is 0, as it is for most events inside a transaction on MariaDB 11.4 and later.
+    end: Option<u64>,
     server_id: u32,
     /// A transaction begins with it.
     begins: bool,
@@ -87,9 +88,9 @@ impl Event {
         let kind = row.get("event_type")?.to_ascii_lowercase();
         Some(Self {
             position: row.number("pos")?,
-            end: row.number("end_log_pos")?,
+            end: row.number("end_log_pos").filter(|end| *end != 0),
             server_id: row.number("server_id")?,
-            begins: matches!(kind.as_str(), "gtid" | "anonymous_gtid" | "gtid_tagged_log"),
+            begins: matches!(kind.as_str(), "gtid" | "anonymous_gtid") || kind.starts_with("gtid_tagged"),
             mark: (kind == "query").then(|| marked(row.get("info")?)).flatten(),
         })
     }
@@ -140,6 +141,21 @@ fn knows(walk: &Walk, mark: &str) -> bool {
     walk.last.as_ref().is_some_and(|(last, _)| last == mark)
 }
 
+/// The start of one `SHOW BINLOG EVENTS` query.
+#[derive(Debug, PartialEq)]
+struct Page {
+    from: u64,
+    /// Whether the first event is the last one of the previous page.
+    repeats_first: bool,
+}
+
+impl Page {
+    /// Returns the page that continues after `last`. If the end of that event is not known, the page starts with the event again.
+    fn after(last: &Event) -> Self {
+        Self { from: last.end.unwrap_or(last.position), repeats_first: last.end.is_none() }
+    }
+}
+
 /// Through these binlogs, one after the other, to the place or to their end.
 async fn through(
     run: &mut Run<'_>,
@@ -153,26 +169,26 @@ async fn through(
     };
     let mut last_file = "";
     for (file, from) in files {
-        let mut from = *from;
+        let mut page = Page { from: *from, repeats_first: false };
         last_file = file;
         loop {
-            let sql = format!("SHOW BINLOG EVENTS IN {} FROM {from} LIMIT {AT_ONCE}", literal(file));
+            let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {AT_ONCE}", literal(file), page.from);
             let sets = run.ask(&sql).await?;
             let events: Vec<Event> =
                 sets.iter().flat_map(|set| set.rows()).filter_map(|row| Event::read(&row)).collect();
-            for event in &events {
+            for event in events.iter().skip(usize::from(page.repeats_first)) {
                 if let Step::Found(position) = walk.take(event, wanted) {
                     return Ok(place(walk, file, position));
                 }
             }
             match events.last() {
-                Some(last) if events.len() == AT_ONCE => from = last.end,
+                Some(last) if events.len() == AT_ONCE => page = Page::after(last),
                 _ => break,
             }
         }
     }
     let at_end = wanted.is_none() || walk.last.as_ref() == wanted;
-    Ok(place(walk, last_file, walk.end).filter(|_| at_end))
+    Ok(walk.end.and_then(|end| place(walk, last_file, end)).filter(|_| at_end))
 }
 
 #[cfg(test)]
@@ -180,7 +196,7 @@ mod tests {
     use super::*;
 
     fn event(position: u64, server_id: u32, begins: bool, mark: Option<&str>) -> Event {
-        Event { position, end: position + 10, server_id, begins, mark: mark.map(str::to_owned) }
+        Event { position, end: Some(position + 10), server_id, begins, mark: mark.map(str::to_owned) }
     }
 
     /// A mark of server 1, then two transactions of its with one of server 2 between them.
@@ -209,7 +225,7 @@ mod tests {
     fn a_place_is_found_again_where_the_server_itself_has_written_between() {
         let mut walk = on(2);
         log().iter().for_each(|event| assert!(matches!(walk.take(event, None), Step::On)));
-        assert_eq!((walk.last.clone(), walk.end), (Some(("mark_7".into(), 2)), 150));
+        assert_eq!((walk.last.clone(), walk.end), (Some(("mark_7".into(), 2)), Some(150)));
         let at = |behind| {
             let (mut walk, wanted) = (on(2), ("mark_7".to_owned(), behind));
             log().iter().find_map(|event| match walk.take(event, Some(&wanted)) {
@@ -218,6 +234,25 @@ mod tests {
             })
         };
         assert_eq!((at(0), at(1), at(2)), (Some(120), Some(130), None), "the last place is the end");
+    }
+
+    fn read(kind: &str, position: &str, end: &str) -> Event {
+        let columns = ["Event_type", "Pos", "End_log_pos", "Server_id", "Info"].map(str::to_owned);
+        let row = [kind, position, end, "1", ""].map(|value| Some(value.to_owned()));
+        let answer = crate::session::ResultSet::new(columns.into(), vec![row.into()]);
+        Event::read(&answer.first().unwrap()).unwrap()
+    }
+
+    #[test]
+    fn paging_advances_past_an_event_without_an_end_position() {
+        assert_eq!(Page::after(&read("Write_rows_v1", "900", "0")), Page { from: 900, repeats_first: true });
+        assert_eq!(Page::after(&read("Xid", "900", "931")), Page { from: 931, repeats_first: false });
+    }
+
+    #[test]
+    fn a_tagged_gtid_begins_a_transaction() {
+        assert!(read("Gtid_tagged_log_event", "900", "980").begins);
+        assert!(!read("Gtid_list", "256", "285").begins);
     }
 
     #[test]
