@@ -1,25 +1,59 @@
-//! What a server leaves out of its binlog, and what it does by itself.
+//! What a server leaves out of its binlog, and its scheduled events.
 
 use serde::{Deserialize, Serialize};
+
+use super::gtid::GtidSet;
 
 /// Read by an inventory only.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routine {
     /// `binlog_do_db` and `binlog_ignore_db`, in words; empty where everything is logged.
     pub unlogged: String,
-    /// Scheduled events that run here. An account sees those of databases in which it has the privilege EVENT.
+    /// Scheduled events in any status. An account sees those of databases in which it has the privilege EVENT.
     pub events: Vec<ScheduledEvent>,
+    /// The server's clock when the events were read, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_at_s: Option<u64>,
+    /// The time of the first inventory in an unbroken series that found the server writable. `None` on a read-only server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writable_since_s: Option<u64>,
+    /// The position after which the binlogs of a restored MariaDB server begin, as long as its first binlog exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binlogs_begin_after: Option<GtidSet>,
 }
 
 impl Routine {
     /// Returns what is known after a probe: its own result if it was an inventory, otherwise the previous one.
     pub fn latest(probed: Option<Self>, previous: Option<&Self>) -> Option<Self> {
-        probed.or_else(|| previous.cloned())
+        let Some(mut probed) = probed else { return previous.cloned() };
+        if probed.writable_since_s.is_some() {
+            let earlier = previous.and_then(|previous| previous.writable_since_s);
+            probed.writable_since_s = earlier.or(probed.writable_since_s);
+        }
+        Some(probed)
     }
 }
 
+/// The status of a scheduled event on one server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventStatus {
+    /// Enabled, and the scheduler is on.
+    #[default]
+    Running,
+    /// Enabled, but the scheduler is off.
+    SchedulerOff,
+    /// Disabled by a user, or finished.
+    Disabled,
+    /// Replica-side disabled by a statement on this very server. A fence does that to running events on MariaDB.
+    StoppedHere,
+    /// Replica-side disabled because its last change arrived by replication. Enabled and disabled events both arrive like this.
+    Replicated,
+}
+
 /// A scheduled event.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ScheduledEvent {
     /// Its database.
     pub database: String,
@@ -27,6 +61,25 @@ pub struct ScheduledEvent {
     pub name: String,
     /// With whose rights it runs: `USER@HOST`.
     pub definer: String,
+    /// Its status on the server on which it was read.
+    pub status: EventStatus,
+    /// `character_set_client` of the session that last altered it.
+    pub character_set: String,
+    /// `collation_connection` of the session that last altered it, which applies to the literals in its body.
+    pub collation: String,
+    /// `LAST_ALTERED` in Unix seconds. Replicas keep the primary's value.
+    pub altered_at_s: u64,
+    /// Whether it is a one-time event whose time has come.
+    pub is_due: bool,
+    /// The server's clock when the event was read, if it could still change afterwards. `None` means that the status is final.
+    pub read_at_s: Option<u64>,
+}
+
+impl ScheduledEvent {
+    /// Returns whether `other` has the same database and name.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (&self.database, &self.name) == (&other.database, &other.name)
+    }
 }
 
 impl std::fmt::Display for ScheduledEvent {

@@ -1,7 +1,11 @@
 //! Semi-sync, and how servers suit each other, in the words of the scenario tables: `acks=THERE/WANTED waiting_commits fell_back` of a
-//! primary; `no_log by_position gtid_off format version` of any; `pairs` of a primary with its co-primary.
+//! primary; `no_log by_position gtid_off format version` of any; `pairs` of a primary with its co-primary;
+//! `undecided_event=SECONDS` of a server that has been writable for so long.
 
-use quorate::model::server::ServerId;
+use quorate::model::{
+    routine::{EventStatus, Routine, ScheduledEvent},
+    server::ServerId,
+};
 
 use crate::fleet::Fleet;
 
@@ -22,6 +26,16 @@ pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
         "gtid_off" => fleet.facts(name).gtid_on = false,
         "format" => fleet.facts(name).binlog_format = Some(value.into()),
         "version" => fleet.facts(name).version = value.parse().expect("a version"),
+        "undecided_event" => {
+            let (database, status) = ("app".to_owned(), EventStatus::Replicated);
+            let event = ScheduledEvent { database, name: "nightly".into(), status, ..Default::default() };
+            fleet.facts(name).routine = Some(Routine {
+                events: vec![event],
+                writable_since_s: Some(0),
+                read_at_s: value.parse().ok(),
+                ..Routine::default()
+            });
+        }
         "pairs" => {
             let member = fleet.cluster.members.get_mut(&ServerId(name.into())).expect("added");
             member.source = Some(ServerId(value.into()));

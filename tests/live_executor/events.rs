@@ -3,13 +3,14 @@
 use quorate::{
     model::access::{Access, Login},
     model::grants::Grants,
+    model::routine::ScheduledEvent,
 };
 
 use super::*;
 
 on_both! {
     events_stop_with_a_fence_and_wake_with_the_server,
-    what_was_made_a_moment_ago_is_enabled_on_the_new_primary,
+    an_event_is_enabled_only_if_it_ran_on_the_old_primary,
 }
 
 mod maria {
@@ -58,7 +59,7 @@ async fn events_stop_with_a_fence_and_wake_with_the_server(install: Install) {
     }
 }
 
-async fn what_was_made_a_moment_ago_is_enabled_on_the_new_primary(install: Install) {
+async fn an_event_is_enabled_only_if_it_ran_on_the_old_primary(install: Install) {
     let (primary, replica) = (with_scheduler(&install, 1).await, Server::start(&install, 2, &[]).await);
     replica.follow(&primary).await;
     grant(&primary, install.flavor).await;
@@ -68,12 +69,17 @@ async fn what_was_made_a_moment_ago_is_enabled_on_the_new_primary(install: Insta
     let (executor, target) = (executor(1), replica.target().await);
     done(run(&executor, &target, Action::StopReceiver { channel: channel() }).await);
     done(run(&executor, &target, make_writable(install.flavor)).await);
-    // No inventory has seen it.
+    let report = done(run(&executor, &target, Action::EnableEvents { events: vec![] }).await);
+    assert!(report.note.contains("not known: app.tick (not seen"), "{}", report.note);
+    // As read on the old primary at the end of a switchover.
+    let tick = ScheduledEvent { database: "app".into(), name: "tick".into(), ..ScheduledEvent::default() };
     for again in [false, true] {
-        let report = done(run(&executor, &target, Action::EnableEvents { events: vec![] }).await);
+        let report = done(run(&executor, &target, Action::EnableEvents { events: vec![tick.clone()] }).await);
         assert_eq!(
-            report.note.contains("these run here now, and no more on the old primary: app.tick"),
-            !again
+            report.note.contains("enabled, as on the old primary: app.tick"),
+            !again,
+            "{}",
+            report.note
         );
     }
     replica.until("it is enabled", STATUS, |status| status == Some("ENABLED")).await;

@@ -5,6 +5,7 @@
 
 mod access;
 mod aside;
+mod events;
 mod identity;
 mod presence;
 mod promotion;
@@ -42,7 +43,7 @@ pub struct MemberRow {
 }
 
 /// The families, in the order in which a server's problems are shown.
-const FAMILIES: [&[MemberRow]; 10] = [
+const FAMILIES: [&[MemberRow]; 11] = [
     presence::ROWS,
     aside::ROWS,
     identity::ROWS,
@@ -52,6 +53,7 @@ const FAMILIES: [&[MemberRow]; 10] = [
     access::ROWS,
     promotion::ROWS,
     unlike::ROWS,
+    events::ROWS,
     told::ROWS,
 ];
 

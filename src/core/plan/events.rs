@@ -1,50 +1,172 @@
-//! Scheduled events follow the primary: on a replica they stand disabled, and nobody but whoever changes the roles enables them.
+//! Scheduled events follow the primary.
+//!
+//! Replication does not carry an event's status: enabled, disabled and finished events are all replica-side disabled on a replica.
+//! The status is therefore taken from the old primary. After a switchover the old primary is read again, which is exact. After a
+//! failover only its last inventory is left, and that is used only if no event has changed since.
 
 use crate::{
     core::{
         analysis::observation::Observation,
-        replicated::{Ending, Recovery, State},
-        structure::Cluster,
+        replicated::{Ending, Kind, Recovery, State},
+        structure::{Cluster, Target},
     },
-    model::{policy::ScheduledEvents, routine::ScheduledEvent, server::ServerId},
+    model::{
+        facts::ServerFacts,
+        policy::ScheduledEvents,
+        routine::{EventStatus, Routine, ScheduledEvent},
+        server::{Flavor, ServerId},
+    },
 };
 
 /// Name of the step in the record of a recovery.
 pub const STEP: &str = "enable_events";
 
-/// What is to be enabled on the new primary, after which recovery.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Interval between the inventories of a primary that has scheduled events, in seconds.
+const INVENTORY_INTERVAL_S: u64 = 5;
+/// How long an `ALTER EVENT` may have been running, unseen, when an inventory was taken, in seconds.
+const ALTER_TAKES_S: u64 = 60;
+
+/// The events whose status is to be set on the new primary.
+#[derive(Debug, Clone, PartialEq)]
 pub struct Move {
     /// The recovery.
     pub recovery: u64,
-    /// What was seen to run on the old primary. What was made there since stands on the new one all the same.
+    /// The events as they were last seen on the old primary.
     pub events: Vec<ScheduledEvent>,
+    /// The old primary of a switchover. The caller reads it and passes the result to [`Self::use_final_reading`].
+    pub read_first: Option<Target>,
 }
 
-/// Whether events are to be enabled after the last change of the primary: its predecessor's scheduler ran, and it was not dealt with
-/// yet. Nothing while a recovery runs, and where policy leaves events to people. `seen`: what this node knows of a server.
+impl Move {
+    /// Replaces the last inventory of the old primary by one that was taken after it had become read-only.
+    pub fn use_final_reading(&mut self, facts: &ServerFacts) {
+        let is_old_primary =
+            self.read_first.as_ref().is_some_and(|old| old.identity.matches(&facts.identity));
+        let routine = facts.routine.as_ref().filter(|routine| routine.read_at_s.is_some());
+        let Some(routine) = routine.filter(|_| is_old_primary && facts.read_only) else { return };
+        let mut events = before_fence(facts.identity.flavor, routine);
+        for event in &mut events {
+            event.read_at_s = None;
+            // No fence stopped an event that was disabled before and has not been altered since.
+            let was_disabled = |before: &ScheduledEvent| {
+                before.is_same(event)
+                    && before.status == EventStatus::Disabled
+                    && before.altered_at_s == event.altered_at_s
+                    && before.read_at_s > Some(before.altered_at_s)
+            };
+            if self.events.iter().any(was_disabled) {
+                event.status = EventStatus::Disabled;
+            }
+        }
+        self.events = events;
+    }
+}
+
+/// Returns what is to be done about events after the last change of the primary. Returns `None` once the step is recorded, while a
+/// recovery runs, and if policy leaves events to operators. `seen` gives what this node knows of a server.
 pub fn to_move<'a>(
     state: &State,
     cluster: &Cluster,
     seen: impl Fn(&ServerId) -> Option<&'a Observation>,
 ) -> Option<Move> {
-    if cluster.slot.is_some() || state.policy.scheduled_events == ScheduledEvents::Leave {
+    if cluster.slot.is_some() || state.policy_of(&cluster.id).scheduled_events == ScheduledEvents::Leave {
         return None;
     }
     let last = last_change(state, cluster)?;
     if last.steps.iter().any(|step| step.step == STEP) {
         return None;
     }
-    let old = seen(&last.old_primary.server);
-    let events = old.map(ran).unwrap_or_default();
-    // One that a successor of the leader never saw alive was set up like the others.
-    let scheduler = old.and_then(scheduler_runs).or_else(|| scheduler_runs(seen(cluster.primary.as_ref()?)?));
-    (!events.is_empty() || scheduler == Some(true)).then_some(Move { recovery: last.id, events })
+    let (old, new) = (seen(&last.old_primary.server), cluster.primary.as_ref().and_then(&seen));
+    let routine = old.and_then(|old| old.facts.as_ref()?.routine.as_ref());
+    let events = routine.map(|routine| before_fence(cluster.flavor, routine)).unwrap_or_default();
+    // An old primary that this node never saw is assumed to be configured like the new one.
+    let scheduler = old.and_then(scheduler_runs).or_else(|| scheduler_runs(new?));
+    // The first event may have been created, and the scheduler started, since the last inventory.
+    let sees_events =
+        new.and_then(|new| new.access.as_ref()?.grants.as_ref()).is_some_and(|g| g.has("EVENT"));
+    let read_first = (last.kind == Kind::Switchover).then(|| last.old_primary.clone());
+    (!events.is_empty() || scheduler == Some(true) || sees_events).then_some(Move {
+        recovery: last.id,
+        events,
+        read_first,
+    })
 }
 
-fn ran(seen: &Observation) -> Vec<ScheduledEvent> {
-    let routine = seen.facts.as_ref().and_then(|facts| facts.routine.as_ref());
-    routine.map(|routine| routine.events.clone()).unwrap_or_default()
+/// Returns the events with the status that they had before a fence stopped them. Only MariaDB's fence does that, and the server is
+/// read-only afterwards. In all other cases a user ran `DISABLE ON SLAVE`.
+fn before_fence(flavor: Flavor, routine: &Routine) -> Vec<ScheduledEvent> {
+    let is_fenced = flavor == Flavor::MariaDb && routine.writable_since_s.is_none();
+    let mut events = routine.events.clone();
+    for event in events.iter_mut().filter(|event| event.status == EventStatus::StoppedHere) {
+        event.status = if is_fenced { EventStatus::Running } else { EventStatus::Disabled };
+    }
+    events
+}
+
+/// The statuses to set on the new primary.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StatusChanges {
+    /// Events to enable, as the new primary has them.
+    pub enable: Vec<ScheduledEvent>,
+    /// Events to disable, as the new primary has them. An event that is left replica-side disabled counts as undecided.
+    pub disable: Vec<ScheduledEvent>,
+    /// Whether one of the enabled events was running, so that the scheduler must be on.
+    pub needs_scheduler: bool,
+}
+
+/// Decides the status of every event that is replica-side disabled on the new primary.
+///
+/// # Errors
+/// Names the events whose status on the old primary is not known, with the reason. No event may be enabled then, because events can
+/// depend on each other.
+pub fn status_changes(
+    on_old: &[ScheduledEvent],
+    on_new: &[ScheduledEvent],
+    new_scheduler_runs: bool,
+) -> Result<StatusChanges, Vec<String>> {
+    let (mut changes, mut unknown) = (StatusChanges::default(), Vec::new());
+    let is_waiting =
+        |event: &&ScheduledEvent| matches!(event.status, EventStatus::Replicated | EventStatus::StoppedHere);
+    for event in on_new.iter().filter(is_waiting) {
+        match last_status(on_old.iter().find(|old| old.is_same(event)), event) {
+            Err(why) => unknown.push(format!("{event} ({why})")),
+            Ok(EventStatus::Running) => {
+                changes.enable.push(event.clone());
+                changes.needs_scheduler = true;
+            }
+            Ok(EventStatus::SchedulerOff) if !new_scheduler_runs => changes.enable.push(event.clone()),
+            Ok(EventStatus::Disabled) => changes.disable.push(event.clone()),
+            // It did not run on the old primary. Whether it should run here is for an operator to decide.
+            Ok(EventStatus::SchedulerOff | EventStatus::StoppedHere | EventStatus::Replicated) => {}
+        }
+    }
+    if unknown.is_empty() { Ok(changes) } else { Err(unknown) }
+}
+
+/// Returns the status that an event had when the old primary stopped taking writes, or why that is not known.
+fn last_status(old: Option<&ScheduledEvent>, new: &ScheduledEvent) -> Result<EventStatus, &'static str> {
+    let old = old.ok_or("not seen on the old primary")?;
+    let Some(read_at_s) = old.read_at_s else { return Ok(old.status) };
+    // An older date may differ because the replica was loaded from a dump.
+    let is_recent = new.altered_at_s.saturating_add(ALTER_TAKES_S) >= read_at_s;
+    if new.altered_at_s >= read_at_s || is_recent && new.altered_at_s > old.altered_at_s {
+        return Err("altered since the old primary was last read");
+    }
+    // The end of a one-time event is not written to the binlog.
+    if old.status == EventStatus::Running && new.is_due {
+        return Err("a one-time event that may have run since the old primary was last read");
+    }
+    Ok(old.status)
+}
+
+/// Returns whether a primary's events should be read again now, ahead of the regular inventory: it has events, or was last read as
+/// a replica. This keeps short the time in which a change would be unknown to a failover.
+pub fn needs_inventory(primary: &ServerFacts) -> bool {
+    let Some(routine) = &primary.routine else { return false };
+    let now_s = primary.started_at_s.zip(primary.uptime_s).map(|(started_s, up_s)| started_s + up_s);
+    let age_s = now_s.zip(routine.read_at_s).map(|(now_s, read_at_s)| now_s.abs_diff(read_at_s));
+    let matters = !routine.events.is_empty() || routine.writable_since_s.is_none();
+    matters && primary.writable() && age_s.is_some_and(|age_s| age_s >= INVENTORY_INTERVAL_S)
 }
 
 fn scheduler_runs(seen: &Observation) -> Option<bool> {
@@ -69,13 +191,90 @@ mod tests {
             replicated::{Decision, Phase, StepRecord},
             samples,
         },
-        model::{
-            access::{Access, Login},
-            facts::ServerFacts,
-            routine::Routine,
-            server::Flavor,
-        },
+        model::access::{Access, Login},
     };
+
+    /// An event that was last altered at second 900 and read at second 1000.
+    fn event(name: &str, status: EventStatus) -> ScheduledEvent {
+        ScheduledEvent {
+            database: "app".into(),
+            name: name.into(),
+            status,
+            altered_at_s: 900,
+            read_at_s: Some(1_000),
+            ..ScheduledEvent::default()
+        }
+    }
+
+    fn names(events: &[ScheduledEvent]) -> Vec<&str> {
+        events.iter().map(|event| event.name.as_str()).collect()
+    }
+
+    #[test]
+    fn each_event_gets_the_status_that_it_had_on_the_old_primary() {
+        let on_old = [
+            event("live", EventStatus::Running),
+            event("off", EventStatus::Disabled),
+            event("undecided", EventStatus::Replicated),
+            event("dropped", EventStatus::Running),
+        ];
+        let mut on_new =
+            ["live", "off", "undecided"].map(|name| event(name, EventStatus::Replicated)).to_vec();
+        on_new.push(event("created on the new primary", EventStatus::Running));
+        let changes = status_changes(&on_old, &on_new, false).unwrap();
+        assert_eq!((names(&changes.enable), names(&changes.disable)), (vec!["live"], vec!["off"]));
+        assert!(changes.needs_scheduler);
+    }
+
+    #[test]
+    fn an_event_that_no_scheduler_ran_does_not_start_running() {
+        let (on_old, on_new) =
+            ([event("a", EventStatus::SchedulerOff)], [event("a", EventStatus::Replicated)]);
+        assert_eq!(status_changes(&on_old, &on_new, true), Ok(StatusChanges::default()));
+        let changes = status_changes(&on_old, &on_new, false).unwrap();
+        assert_eq!((names(&changes.enable), changes.needs_scheduler), (vec!["a"], false));
+    }
+
+    #[test]
+    fn an_outdated_inventory_enables_nothing() {
+        let on_old = [event("live", EventStatus::Running), event("a", EventStatus::Running)];
+        let arrived = event("a", EventStatus::Replicated);
+        for (changed, why) in [
+            (event("new", EventStatus::Replicated), "not seen"),
+            (ScheduledEvent { altered_at_s: 1_000, ..arrived.clone() }, "altered since"),
+            (ScheduledEvent { altered_at_s: 999, ..arrived.clone() }, "altered since"),
+            (ScheduledEvent { is_due: true, ..arrived }, "one-time"),
+        ] {
+            let on_new = [event("live", EventStatus::Replicated), changed];
+            let unknown = status_changes(&on_old, &on_new, true).unwrap_err();
+            assert!(unknown.len() == 1 && unknown[0].contains(why), "{unknown:?}");
+        }
+    }
+
+    #[test]
+    fn a_switchover_goes_by_what_the_old_primary_has_at_the_end() {
+        let old = samples::member(Flavor::MariaDb, 1).target();
+        let events =
+            vec![event("disabled late", EventStatus::Running), event("by a user", EventStatus::Disabled)];
+        let mut planned = Move { recovery: 5, events, read_first: Some(old) };
+        let events = vec![
+            event("disabled late", EventStatus::Disabled),
+            event("by a user", EventStatus::StoppedHere),
+            event("created late", EventStatus::StoppedHere),
+        ];
+        let routine = Some(Routine { events, read_at_s: Some(1_000), ..Routine::default() });
+        planned.use_final_reading(&ServerFacts {
+            routine,
+            read_only: true,
+            ..samples::facts(Flavor::MariaDb, 1)
+        });
+        let on_new: Vec<_> = ["disabled late", "by a user", "created late"]
+            .map(|name| ScheduledEvent { altered_at_s: 1_000, ..event(name, EventStatus::Replicated) })
+            .into();
+        let changes = status_changes(&planned.events, &on_new, true).unwrap();
+        assert_eq!(names(&changes.enable), ["created late"]);
+        assert_eq!(names(&changes.disable), ["disabled late", "by a user"]);
+    }
 
     /// Server 1 was replaced by server 2; `app.nightly` ran there.
     fn replaced() -> (State, Observation) {
@@ -97,19 +296,18 @@ mod tests {
             ackers: vec![],
             siblings: vec![],
             considered: vec![],
+            special: Default::default(),
         });
         let state = State {
             clusters: [(cluster.id.clone(), cluster)].into(),
             recoveries: [(5, recovery)].into(),
             ..State::default()
         };
-        let event =
-            ScheduledEvent { database: "app".into(), name: "nightly".into(), definer: "root@%".into() };
-        (state, seen(vec![event], "ON"))
+        (state, seen(vec![event("nightly", EventStatus::Running)], "ON"))
     }
 
     fn seen(events: Vec<ScheduledEvent>, scheduler: &str) -> Observation {
-        let routine = Some(Routine { unlogged: String::new(), events });
+        let routine = Some(Routine { events, ..Routine::default() });
         let facts = ServerFacts { routine, ..samples::facts(Flavor::MySql, 1) };
         let settings = vec![("event_scheduler".to_owned(), scheduler.to_owned())];
         let access = Access {

@@ -11,21 +11,26 @@ use tokio::time::Instant;
 
 use super::sessions::{self, Client, LOOK_AFTER};
 use crate::{
-    core::step::StepEnd,
+    core::{plan::events::status_changes, step::StepEnd},
     executor::batch::{Run, Stopped, done},
     model::{facts::ServerFacts, routine::ScheduledEvent, server::Flavor},
-    session::{ResultSet, Row},
+    session::{
+        ResultSet, literal,
+        scheduled_events::{self, events as listed},
+    },
 };
 
 /// Those that run.
-const RUNNING: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer \
+const RUNNING: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
+    CHARACTER_SET_CLIENT AS character_set, COLLATION_CONNECTION AS collation_name \
     FROM information_schema.EVENTS WHERE STATUS='ENABLED' AND @@event_scheduler='ON'";
 /// Those that a fence has put to sleep on this very server (MariaDB).
-pub(super) const STOPPED_HERE: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer \
+pub(super) const STOPPED_HERE: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
+    CHARACTER_SET_CLIENT AS character_set, COLLATION_CONNECTION AS collation_name \
     FROM information_schema.EVENTS WHERE STATUS='SLAVESIDE_DISABLED' AND ORIGINATOR=@@server_id";
-/// Those that stand disabled because they came by replication, under either name of that state.
-const ASLEEP: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer FROM information_schema.EVENTS \
-    WHERE STATUS IN ('SLAVESIDE_DISABLED','REPLICA_SIDE_DISABLED')";
+/// Restores the character set with which every session starts.
+const OWN_CHARACTER_SET: &str =
+    "SET SESSION character_set_client=utf8mb4, collation_connection=utf8mb4_general_ci";
 /// How many have run on a MariaDB server since its start, whoever may see them; none where the scheduler is off.
 const HAVE_RUN: &str = "SELECT VARIABLE_VALUE AS n FROM information_schema.GLOBAL_STATUS \
     WHERE VARIABLE_NAME='EXECUTED_EVENTS' AND @@event_scheduler='ON'";
@@ -40,15 +45,6 @@ fn grants(flavor: Flavor) -> &'static str {
     }
 }
 
-/// The events of an answer.
-fn listed(set: &ResultSet) -> Vec<ScheduledEvent> {
-    let event = |row: Row<'_>| {
-        let text = |name: &str| row.get(name).map(str::to_owned);
-        Some(ScheduledEvent { database: text("db")?, name: text("name")?, definer: text("definer")? })
-    };
-    set.rows().filter_map(event).collect()
-}
-
 fn names<'a>(events: impl IntoIterator<Item = &'a ScheduledEvent>) -> String {
     events.into_iter().map(ScheduledEvent::to_string).collect::<Vec<_>>().join(", ")
 }
@@ -59,25 +55,47 @@ fn sees_all(run: &Run<'_>) -> Option<bool> {
     access.grants.as_ref().map(|grants| grants.has("EVENT"))
 }
 
-/// Does one statement an event, in as few round trips as errors allow; those that were refused, with the server's words.
+/// Runs one `ALTER EVENT` for each event, in as few round trips as errors allow. Returns the events that were refused, with the reason.
+///
+/// `ALTER EVENT` overwrites the event's character set and collation with the session's, so the session takes on the event's first.
+/// The SQL mode and the time zone are overwritten only together with the body or the schedule.
 async fn each(
     run: &mut Run<'_>,
     events: &[ScheduledEvent],
     statement: impl Fn(&ScheduledEvent) -> String,
 ) -> Result<Vec<(ScheduledEvent, String)>, StepEnd> {
-    let (mut from, mut refused) = (0, Vec::new());
+    // Statements are sent as UTF-8. In another character set the server would misread a name that is not ASCII.
+    let (events, unspellable): (Vec<_>, Vec<_>) = events
+        .iter()
+        .partition(|event| event.character_set.starts_with("utf8") || statement(event).is_ascii());
+    let why = |event: &ScheduledEvent| format!("its name cannot be sent in {}", event.character_set);
+    let mut refused: Vec<_> = unspellable.into_iter().map(|event| (event.clone(), why(event))).collect();
+    let mut from = 0;
     while from < events.len() {
-        let batch: Vec<String> = events[from..].iter().map(&statement).collect();
+        let pairs = events[from..].iter().flat_map(|event| [character_set_of(event), statement(event)]);
+        let batch: Vec<String> = pairs.chain([OWN_CHARACTER_SET.to_owned()]).collect();
         match run.change(&batch).await {
             Ok(_) => break,
             Err(Stopped::At(at, error)) => {
-                refused.push((events[from + at].clone(), error.to_string()));
-                from += at + 1;
+                run.ask(OWN_CHARACTER_SET).await?;
+                from += at / 2;
+                refused.extend(events.get(from).map(|event| ((*event).clone(), error.to_string())));
+                from += 1;
             }
             Err(stopped) => return Err(run.ended(stopped)),
         }
     }
     Ok(refused)
+}
+
+fn character_set_of(event: &ScheduledEvent) -> String {
+    let (character_set, collation) = (literal(&event.character_set), literal(&event.collation));
+    format!("SET SESSION character_set_client={character_set}, collation_connection={collation}")
+}
+
+/// Returns the statements with which an operator sets the status and changes nothing else.
+fn by_hand(event: &ScheduledEvent, to: &str) -> String {
+    format!("{}; {}", character_set_of(event), alter(event, to))
 }
 
 /// Those that were not refused, by name.
@@ -191,7 +209,7 @@ pub(super) async fn wake(run: &mut Run<'_>, stopped: &ResultSet) -> Result<(), S
             "{} of {} scheduled events that were stopped here RUN NOWHERE ({why}): {}",
             left.len(),
             events.len(),
-            alter(event, "ENABLE")
+            by_hand(event, "ENABLE")
         ),
     });
     Ok(())
@@ -199,24 +217,26 @@ pub(super) async fn wake(run: &mut Run<'_>, stopped: &ResultSet) -> Result<(), S
 
 // ---- On the new primary.
 
-/// Enables those that stand disabled because they came by replication: they ran on the old primary, `events` as far as that was
-/// seen, or were made there since. What may not be done is named with the statement that does it.
-pub(super) async fn enable(run: &mut Run<'_>, events: &[ScheduledEvent]) -> Result<StepEnd, StepEnd> {
-    let asleep = run.ask(ASLEEP).await?.first().map(listed).unwrap_or_default();
-    let left = each(run, &asleep, |event| alter(event, "ENABLE")).await?;
-    if let Some(enabled) = done_of(&asleep, &left) {
-        run.note(format!("these run here now, and no more on the old primary: {enabled}"));
-        switch_on(run).await?;
+/// Gives each event that arrived by replication the status that it had on the old primary, whose events are `on_old`. Changes nothing
+/// if the status of any of them is not known.
+pub(super) async fn enable(run: &mut Run<'_>, on_old: &[ScheduledEvent]) -> Result<StepEnd, StepEnd> {
+    let answer = run.ask(scheduled_events::EVENTS).await?.pop().unwrap_or_default();
+    let on_new = listed(&answer);
+    let scheduler_runs = answer.first().and_then(|row| row.get("scheduler")) == Some("ON");
+    match status_changes(on_old, &on_new, scheduler_runs) {
+        Ok(changes) => {
+            let enabled = set_status(run, &changes.enable, "ENABLE", "enabled").await?;
+            if enabled && changes.needs_scheduler && !scheduler_runs {
+                switch_on(run).await?;
+            }
+            set_status(run, &changes.disable, "DISABLE", "disabled").await?;
+        }
+        Err(unknown) => run.note(format!(
+            "no scheduled event was enabled, because the status of these on the old primary is not known: {}",
+            unknown.join(", ")
+        )),
     }
-    if !left.is_empty() {
-        let each = left.iter().map(|(event, why)| format!("{} ({why})", alter(event, "ENABLE")));
-        run.note(format!(
-            "these ran on the old primary and RUN NOWHERE, run each here, or grant {} to Quorate's account: {}",
-            grants(run.flavor()),
-            each.collect::<Vec<_>>().join("; ")
-        ));
-    }
-    if asleep.is_empty() && events.is_empty() && sees_all(run) == Some(false) {
+    if on_new.is_empty() && on_old.is_empty() && sees_all(run) == Some(false) {
         run.note(format!(
             "scheduled events that ran on the old primary, if any did, run nowhere now: grant {} to Quorate's account, which does \
              not see them",
@@ -226,13 +246,30 @@ pub(super) async fn enable(run: &mut Run<'_>, events: &[ScheduledEvent]) -> Resu
     Ok(done(run.facts().await?))
 }
 
-/// They ran, so the old primary's scheduler did.
-async fn switch_on(run: &mut Run<'_>) -> Result<(), StepEnd> {
-    let sets = run.ask("SELECT @@event_scheduler AS scheduler").await?;
-    let scheduler = sets.first().and_then(|set| Some(set.first()?.get("scheduler")?.to_owned()));
-    if scheduler.as_deref() != Some("OFF") {
-        return Ok(());
+/// Alters the events and notes the result. Returns whether any was altered.
+async fn set_status(
+    run: &mut Run<'_>,
+    events: &[ScheduledEvent],
+    to: &str,
+    status: &str,
+) -> Result<bool, StepEnd> {
+    let refused = each(run, events, |event| alter(event, to)).await?;
+    if let Some(altered) = done_of(events, &refused) {
+        run.note(format!("scheduled events {status}, as on the old primary: {altered}"));
     }
+    if !refused.is_empty() {
+        let each = refused.iter().map(|(event, why)| format!("{} ({why})", by_hand(event, to)));
+        run.note(format!(
+            "scheduled events that could not be {status} and RUN NOWHERE (Quorate's account needs {}); run here: {}",
+            grants(run.flavor()),
+            each.collect::<Vec<_>>().join("; ")
+        ));
+    }
+    Ok(refused.len() < events.len())
+}
+
+/// Starts the event scheduler, which was running on the old primary.
+async fn switch_on(run: &mut Run<'_>) -> Result<(), StepEnd> {
     match run.change(&["SET GLOBAL event_scheduler=ON".to_owned()]).await {
         Ok(_) => run.note("its event scheduler was off, and is on"),
         Err(Stopped::At(_, error)) => {
@@ -253,6 +290,7 @@ mod tests {
             database: "app".into(),
             name: "nightly`; DROP TABLE t".into(),
             definer: "root@10.0.%".into(),
+            ..ScheduledEvent::default()
         };
         let sql = "ALTER DEFINER=`root`@`10.0.%` EVENT `app`.`nightly``; DROP TABLE t` ENABLE";
         assert_eq!(alter(&event, "ENABLE"), sql);
