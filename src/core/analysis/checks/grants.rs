@@ -1,8 +1,8 @@
 //! The grants that the steps of a failover need, by flavour. What the README lists stands here; a live test takes each away.
 
 use crate::{
-    core::analysis::checks::Found,
-    model::{access::Access, server::Flavor},
+    core::analysis::{checks::Found, members::server::Server},
+    model::{access::Access, grants::Grants, policy::ScheduledEvents, routine::EventStatus, server::Flavor},
 };
 
 /// Schema in which Quorate writes.
@@ -23,7 +23,7 @@ const fn global(privilege: &'static str, or: &'static [&'static str], step: &'st
     Need { privilege, or, schema: None, step }
 }
 
-// MySQL 9.7 and MariaDB 10.11, each tried with an account without SUPER.
+// Tried on MySQL 9.7, MariaDB 10.11 and MariaDB 11.8. [`super_includes`] says on which versions SUPER still counts.
 const MYSQL: &[Need] = &[
     global("REPLICATION CLIENT", &["SUPER"], "reading the state of replication"),
     global("REPLICATION SLAVE", &[], "finding replicas"),
@@ -46,7 +46,7 @@ const MARIADB: &[Need] = &[
     global("RELOAD", &[], "detaching a new primary from its old source"),
     global("REPLICATION MASTER ADMIN", &[], "finding replicas, switching semi-sync"),
     global("REPLICATION SLAVE ADMIN", &["SUPER"], "stopping and pointing replicas"),
-    global("READ_ONLY ADMIN", &[], "fencing the old primary and opening the new one"),
+    global("READ_ONLY ADMIN", &["SUPER"], "fencing the old primary and opening the new one"),
     global("CONNECTION ADMIN", &["SUPER"], "ending sessions of the old primary"),
 ];
 
@@ -72,6 +72,13 @@ pub fn hinder(access: &Access) -> Option<String> {
     (!opens.is_empty()).then(|| format!("{account} lacks {names} there: GRANT {names} ON *.* TO {account}"))
 }
 
+/// Returns whether SUPER stands in for `privilege` on this server. MariaDB took READ_ONLY ADMIN out of SUPER in 10.11, and all other
+/// privileges that have a name of their own in 11.0.1.
+fn super_includes(access: &Access, privilege: &str) -> bool {
+    let removed_in = if privilege == "READ_ONLY ADMIN" { (10, 11, 0) } else { (11, 0, 1) };
+    access.flavor == Flavor::MySql || !access.version.at_least(removed_in)
+}
+
 fn lacking(access: &Access) -> Vec<&'static Need> {
     let Some(grants) = &access.grants else { return Vec::new() };
     let needs = match access.flavor {
@@ -79,7 +86,8 @@ fn lacking(access: &Access) -> Vec<&'static Need> {
         Flavor::MariaDb => MARIADB,
     };
     let has = |need: &&Need| {
-        let mut any = std::iter::once(&need.privilege).chain(need.or);
+        let counts = |other: &&&str| **other != "SUPER" || super_includes(access, need.privilege);
+        let mut any = std::iter::once(&need.privilege).chain(need.or.iter().filter(counts));
         any.any(|privilege| match need.schema {
             None => grants.has(privilege),
             Some(schema) => grants.has_on(schema, privilege),
@@ -125,7 +133,9 @@ pub fn for_events(access: &Access) -> Found {
         // Where its definer has READ ONLY ADMIN.
         Flavor::MariaDb => (&["EVENT", "SET USER", "BINLOG ADMIN"], "write on here, or run nowhere,"),
     };
-    let lacking: Vec<&str> = needs.iter().copied().filter(|need| !grants.has(need)).collect();
+    let by_super = |need: &str| need != "EVENT" && grants.has("SUPER") && super_includes(access, need);
+    let lacking: Vec<&str> =
+        needs.iter().copied().filter(|need| !grants.has(need) && !by_super(need)).collect();
     if lacking.is_empty() {
         return Vec::new();
     }
@@ -136,10 +146,48 @@ pub fn for_events(access: &Access) -> Found {
     vec![(what, format!("GRANT {names} ON *.* TO {account}"))]
 }
 
+/// Returns what would keep the primary's running events from running on this replica after its promotion.
+pub fn for_events_of_primary(server: &Server<'_>) -> Found {
+    let is_candidate = !server.is_primary && server.policy.scheduled_events != ScheduledEvents::Leave;
+    let routine = server.primary.and_then(|primary| primary.routine.as_ref()).filter(|_| is_candidate);
+    let running =
+        routine.iter().flat_map(|routine| &routine.events).filter(|e| e.status == EventStatus::Running);
+    let definers: Vec<&str> = running.map(|event| event.definer.as_str()).collect();
+    match server.access.and_then(|access| Some((access, access.grants.as_ref()?))) {
+        Some((access, grants)) if !definers.is_empty() => to_run_events(access, grants, &definers),
+        _ => Vec::new(),
+    }
+}
+
+fn to_run_events(access: &Access, grants: &Grants, definers: &[&str]) -> Found {
+    let account = &access.account;
+    let mut found = Vec::new();
+    let cannot_start = match access.setting("event_scheduler") {
+        Some("DISABLED") => Some("its event scheduler is DISABLED".to_owned()),
+        Some("OFF") if access.flavor == Flavor::MariaDb && !grants.has("SUPER") => {
+            Some(format!("its event scheduler is OFF, and {account} may not start it without SUPER"))
+        }
+        _ => None,
+    };
+    if let Some(why) = cannot_start {
+        let what = format!("the primary's scheduled events would not run here after a promotion: {why}");
+        found.push((what, "set event_scheduler=ON in my.cnf and on the running server".to_owned()));
+    }
+    // The grants of other definers cannot be read. Those of root are known.
+    let has_root_events = definers.iter().any(|definer| definer.starts_with("root@"));
+    if access.flavor == Flavor::MySql && has_root_events && !grants.has("SYSTEM_USER") {
+        let what = format!(
+            "scheduled events defined by root could not be enabled here: {account} lacks SYSTEM_USER"
+        );
+        found.push((what, format!("GRANT SYSTEM_USER ON *.* TO {account}")));
+    }
+    found
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{access::Login, grants::Grants};
+    use crate::model::access::Login;
 
     fn access(flavor: Flavor, lines: &[&str]) -> Access {
         Access {
@@ -215,6 +263,47 @@ mod tests {
                 vec![]
             );
             assert_eq!(missing(&Access { grants: None, ..access(flavor, &[]) }), vec![]);
+        }
+    }
+
+    #[test]
+    fn super_counts_only_on_versions_where_it_includes_the_privilege() {
+        let lines = [
+            "GRANT SUPER, RELOAD, PROCESS, EVENT, REPLICATION MASTER ADMIN ON *.* TO `quorate`@`%`",
+            README_MARIADB[1],
+        ];
+        for (version, expected, lacks_for_events) in [
+            ("10.6.20-MariaDB", "", false),
+            ("10.11.19-MariaDB", "READ_ONLY ADMIN", false),
+            (
+                "11.8.6-MariaDB",
+                "SLAVE MONITOR, BINLOG MONITOR, REPLICATION SLAVE ADMIN, READ_ONLY ADMIN, CONNECTION ADMIN",
+                true,
+            ),
+        ] {
+            let version = version.parse().unwrap();
+            let access = Access { version, has_events: true, ..access(Flavor::MariaDb, &lines) };
+            let names: Vec<&str> = lacking(&access).iter().map(|need| need.privilege).collect();
+            assert_eq!(names.join(", "), expected);
+            assert_eq!(!for_events(&access).is_empty(), lacks_for_events, "{expected}");
+        }
+    }
+
+    #[test]
+    fn a_replica_that_could_not_run_the_events_of_the_primary_is_named() {
+        for (flavor, privileges, scheduler, definer, expected) in [
+            (Flavor::MariaDb, "EVENT", "OFF", "app@%", Some("event_scheduler=ON")),
+            (Flavor::MariaDb, "EVENT, SUPER", "OFF", "root@localhost", None),
+            (Flavor::MySql, "EVENT", "OFF", "app@%", None),
+            (Flavor::MySql, "EVENT", "DISABLED", "app@%", Some("event_scheduler=ON")),
+            (Flavor::MySql, "EVENT", "ON", "root@localhost", Some("GRANT SYSTEM_USER")),
+        ] {
+            let settings = vec![("event_scheduler".to_owned(), scheduler.to_owned())];
+            let access =
+                Access { settings, ..access(flavor, &[&format!("GRANT {privileges} ON *.* TO `q`@`%`")]) };
+            let found = to_run_events(&access, access.grants.as_ref().unwrap(), &[definer]);
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
+            assert!(expected.is_none_or(|fix| found[0].1.contains(fix)), "{found:?}");
         }
     }
 
