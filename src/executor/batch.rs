@@ -269,7 +269,7 @@ impl<'a> Run<'a> {
             None => {
                 let (answers, read) = answers_of(&mut sets, lead.len(), statements.len());
                 let facts = self.lent.inner.reader.parse(&read, self.brief);
-                let facts = facts.map_err(|error| self.unknown(error.to_string()))?;
+                let facts = self.with_inherited(facts.map_err(|error| self.unknown(error.to_string()))?);
                 if let Some(opened) = self.lent.inner.opened.as_mut() {
                     opened.executed = Some(facts.executed.clone());
                 }
@@ -304,12 +304,17 @@ impl<'a> Run<'a> {
             return Err(self.unknown("the session is gone".to_owned()));
         };
         match inner.reader.read(&mut opened.session, false, within).await {
-            Ok(reading) => Ok(reading.facts),
+            Ok(reading) => Ok(self.with_inherited(reading.facts)),
             Err(ReadError::Session(error)) => Err(self.unknown(format!("done, but not read back: {error}"))),
             Err(ReadError::Grant(missing)) => {
                 Err(self.unknown(format!("done, but not read back: {missing}")))
             }
         }
+    }
+
+    fn with_inherited(&self, mut facts: ServerFacts) -> ServerFacts {
+        self.options.channels.inherited.add_to(&self.target.address, &mut facts);
+        facts
     }
 
     /// What stands before the statements of a step: on MariaDB the bound on the server's side (MySQL has none but

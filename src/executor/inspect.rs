@@ -1,8 +1,11 @@
 //! Looking beforehand at what steps will need on a server: grants, the replication account, TLS. Beside the sessions of the steps,
 //! and without a permit: it changes nothing.
 
+mod inherited;
+
 use std::{fmt, sync::Arc, time::Duration};
 
+use self::inherited::InheritedGtids;
 use super::{Executor, ExecutorOptions, NOT_POISONED};
 use crate::{
     model::{
@@ -33,6 +36,8 @@ pub struct Channels {
     pub hinder: Option<fn(&Access) -> Option<String>>,
     /// What policy says of a server's cluster.
     pub by_policy: Option<ByPolicy>,
+    /// GTIDs that restored MariaDB servers hold and do not name.
+    pub inherited: InheritedGtids,
 }
 
 impl fmt::Debug for Channels {
@@ -61,6 +66,11 @@ impl ExecutorOptions {
 }
 
 impl Executor {
+    /// Returns the inherited GTIDs that this executor adds to its readings.
+    pub(crate) fn inherited(&self) -> InheritedGtids {
+        self.options().channels.inherited.clone()
+    }
+
     /// Looks at the server at that address and remembers what is found. `now`: a person asks, so the replication account is tried
     /// also where it was refused a moment ago.
     pub async fn inspect(

@@ -1,5 +1,6 @@
 //! Sets of transactions, in the two dialects' own terms. They are never mixed.
 
+pub mod history;
 pub mod mariadb;
 pub mod mysql;
 

@@ -1,6 +1,7 @@
 //! From one server to its whole topology: up to its sources, down to its replicas, any depth.
 
 mod found;
+mod history;
 mod name;
 
 use std::{
@@ -24,6 +25,7 @@ use crate::{
 };
 
 pub use found::member_of;
+pub use history::add_inherited_gtids;
 pub use name::as_others_dial;
 
 /// Servers one discovery reads at most.
@@ -44,7 +46,7 @@ pub struct Found {
     pub flavor: Flavor,
     /// Members with their edges.
     pub members: Vec<Member>,
-    /// The only member without a source, if it is only one.
+    /// The only member without a source, or the writable side of a master-master pair.
     pub primary: Option<ServerId>,
     /// The group of servers that the primary belongs to, where that elects by itself.
     pub alliance: Option<Alliance>,
@@ -145,8 +147,8 @@ pub enum DiscoverError {
     },
     /// They replicate in a circle.
     #[error(
-        "the servers replicate in a circle ({circle}); circular replication is not managed. End the replication into \
-         the one that takes writes, then discover again"
+        "the servers replicate in a circle ({circle}). A circle is managed only if it has two servers, of which exactly one is \
+         writable. Make all servers but the primary read-only, or end the replication into the primary, then discover again"
     )]
     Loop {
         /// One of them.
@@ -229,7 +231,8 @@ impl Discovery {
             }
         }
         claims.retain(|(_, claim)| claim.is_mark());
-        let found = found::found(&seed, read, unread, &|| self.ports.host.unique())?;
+        let mut found = found::found(&seed, read, unread, &|| self.ports.host.unique())?;
+        let remarks = [remarks, std::mem::take(&mut found.remarks)].concat();
         Ok(Found { remarks, claims: claims.into_iter().map(|(_, claim)| claim).collect(), ..found })
     }
 
@@ -302,9 +305,12 @@ impl Crawl {
     }
 
     fn unread(&mut self, address: Address, via: &Via, why: String) -> Result<(), DiscoverError> {
+        let is_left_over = |replica: &Address| {
+            self.read.iter().any(|(at, facts)| at == replica && found::has_leftover_channel(facts))
+        };
         match via {
             // Of a cluster that is known already, no new one is made.
-            Via::Above { replica: Some(replica) } if self.home.is_none() => {
+            Via::Above { replica: Some(replica) } if self.home.is_none() && !is_left_over(replica) => {
                 Err(Unfit::SourceUnread { replica: replica.clone(), source_address: address, why }.into())
             }
             _ => {

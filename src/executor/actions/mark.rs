@@ -4,7 +4,11 @@ use super::verify;
 use crate::{
     core::step::StepEnd,
     executor::batch::{Run, done},
-    model::claim::Claim,
+    model::{
+        claim::Claim,
+        facts::{Channel, Receiver, ServerFacts},
+        server::Flavor,
+    },
     session::literal,
 };
 
@@ -15,11 +19,26 @@ pub(super) async fn mark(
     instead_of: &[Claim],
 ) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
-    if !facts.writable() || !facts.channels.is_empty() {
+    if !facts.writable() || is_replica(run, &facts).await? {
         return Err(run.refuse("marks are made on a primary that takes writes"));
     }
     let statements = statements(&run.options.group, claim, instead_of).map_err(|why| run.refuse(why))?;
     Ok(done(run.change_all(&statements).await?))
+}
+
+/// Returns whether the server receives from a source that is not its own replica. A primary may have a stopped channel, or a
+/// co-primary.
+async fn is_replica(run: &mut Run<'_>, facts: &ServerFacts) -> Result<bool, StepEnd> {
+    let receiving: Vec<&Channel> =
+        facts.channels.iter().filter(|c| c.receiver != Receiver::Stopped).collect();
+    if receiving.is_empty() {
+        return Ok(false);
+    }
+    let has_new_syntax = run.flavor() == Flavor::MySql && facts.version.at_least((8, 0, 22));
+    let answer = run.ask(if has_new_syntax { "SHOW REPLICAS" } else { "SHOW SLAVE HOSTS" }).await?;
+    let rows = answer.iter().flat_map(|set| set.rows());
+    let replicas: Vec<u32> = rows.filter_map(|row| row.number("server_id")).collect();
+    Ok(receiving.iter().any(|channel| channel.source_server_id.is_none_or(|id| !replicas.contains(&id))))
 }
 
 /// The new mark is made before others go: a group that finds none in between would make its own again, and both would keep the cluster.

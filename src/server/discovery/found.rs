@@ -14,7 +14,7 @@ use crate::{
     },
     model::{
         address::Address,
-        facts::{Channel, ServerFacts, is_same_start},
+        facts::{Channel, Receiver, ServerFacts, is_same_start},
         server::{Flavor, ServerId},
     },
 };
@@ -79,7 +79,11 @@ pub(super) fn found(
             (members[i].source, members[i].channel) = (Some(source), channel);
         }
     }
-    check_circle(&members)?;
+    let (writer, remarks) = match primary_with_a_channel(&members, &read) {
+        Some(at) => (Some(members[at].server.clone()), adopt_as_primary(&mut members[at], &read[at].1)),
+        None => (None, Vec::new()),
+    };
+    check_circle(&members, writer.as_ref())?;
     if let [(_, facts)] = &read[..]
         && facts.channels.is_empty()
         && facts.alliance.is_none()
@@ -87,7 +91,7 @@ pub(super) fn found(
     {
         return Err(Unfit::Alone(seed.clone()).into());
     }
-    let primary = primary(&members, &read);
+    let primary = writer.or_else(|| primary(&members, &read));
     let others = others(&members, &read);
     let durability = primary.as_ref().and_then(|primary| {
         let facts =
@@ -104,7 +108,7 @@ pub(super) fn found(
         durability: durability.unwrap_or_default(),
         unread,
         others,
-        remarks: Vec::new(),
+        remarks,
         claims: Vec::new(),
     })
 }
@@ -140,6 +144,53 @@ impl Found {
         }
         new
     }
+}
+
+/// Returns whether a server looks like a primary that still has a channel from its time as a replica: it is writable, has replicas,
+/// and receives nothing.
+pub(super) fn has_leftover_channel(facts: &ServerFacts) -> bool {
+    let has_replicas = facts.replicas.iter().flatten().next().is_some()
+        || facts.dump_clients.iter().flatten().next().is_some();
+    facts.writable() && has_replicas && is_only_channel_stopped(facts)
+}
+
+fn is_only_channel_stopped(facts: &ServerFacts) -> bool {
+    matches!(&facts.channels[..], [channel] if channel.receiver == Receiver::Stopped)
+}
+
+/// Returns the index of the only writable server, if it has a channel and is the primary nevertheless. That is so for one side of a
+/// master-master pair, and for a server whose channel is left over.
+fn primary_with_a_channel(members: &[Member], read: &[Read]) -> Option<usize> {
+    let writable: Vec<usize> = (0..read.len()).filter(|at| read[*at].1.writable()).collect();
+    let [at] = writable[..] else { return None };
+    let (writer, facts) = (&members[at], &read[at].1);
+    let source = members.iter().position(|member| writer.source.as_ref() == Some(&member.server));
+    if source.is_some_and(|source| members[source].source.as_ref() == Some(&writer.server)) {
+        return (facts.channels.len() == 1).then_some(at);
+    }
+    let has_replicas = members.iter().any(|member| member.source.as_ref() == Some(&writer.server));
+    // A source that holds more is the primary, read-only for now, and the writable server is a stopped replica.
+    let is_behind = source.is_some_and(|source| {
+        let more = read[source].1.executed.subtract(&facts.executed);
+        !more.subtract(&more.written_by(&facts.identity)).is_empty()
+    });
+    (has_replicas && is_only_channel_stopped(facts) && !is_behind).then_some(at)
+}
+
+/// Removes the edge of a stopped channel, which does not make the primary a replica. Returns what the operator should know.
+fn adopt_as_primary(member: &mut Member, facts: &ServerFacts) -> Vec<String> {
+    let Some(channel) = facts.channels.first() else { return Vec::new() };
+    let (address, source) = (&member.address, &channel.source);
+    if channel.receiver != Receiver::Stopped {
+        return vec![format!(
+            "{address} and {source} replicate from each other; {address} is writable, so it is the primary"
+        )];
+    }
+    (member.source, member.channels) = (None, 0);
+    vec![format!(
+        "{address} is the primary, but still has a stopped replication channel from {source}, which would start again with the \
+         server. Remove it there with RESET REPLICA ALL"
+    )]
 }
 
 /// The only server without a source. Of a group of servers that replicates by itself, the member that others follow, else the
@@ -179,9 +230,11 @@ fn others(members: &[Member], read: &[Read]) -> Vec<String> {
     named.into_iter().collect()
 }
 
-fn check_circle(members: &[Member]) -> Result<(), DiscoverError> {
+/// Refuses a replication loop, except the one between `primary` and its co-primary.
+fn check_circle(members: &[Member], primary: Option<&ServerId>) -> Result<(), DiscoverError> {
+    let replicas = members.iter().filter(|m| Some(&m.server) != primary);
     let source: BTreeMap<&ServerId, &ServerId> =
-        members.iter().filter_map(|m| m.source.as_ref().map(|s| (&m.server, s))).collect();
+        replicas.filter_map(|m| m.source.as_ref().map(|s| (&m.server, s))).collect();
     let address = |id: &ServerId| {
         members.iter().find(|m| &m.server == id).expect("sources are members").address.clone()
     };
@@ -261,6 +314,48 @@ mod tests {
         assert_eq!(durability(false), Durability::Async);
         let ackers = vec![samples::id(2), samples::id(3)];
         assert_eq!(durability(true), Durability::SemiSync { acks: 1, ackers });
+    }
+
+    /// Discovers servers 1 to 3 after the primary, server 1, was given a channel from `source`.
+    fn with_channel(
+        source: u32,
+        receiver: Receiver,
+        change: fn(&mut [Read]),
+    ) -> Result<Found, DiscoverError> {
+        let mut read = topology(false);
+        read[0].1.channels = vec![Channel { receiver, ..samples::channel(Flavor::MySql, source as _) }];
+        change(&mut read);
+        found(&samples::address(3), read, vec![], &|| unreachable!("MySQL servers bring their ids"))
+    }
+
+    #[test]
+    fn the_writable_side_of_a_pair_is_the_primary() {
+        let pair = with_channel(2, Receiver::Running, |_| {}).expect("adopted");
+        assert_eq!((pair.primary, &pair.members[0].source), (Some(samples::id(1)), &Some(samples::id(2))));
+        let both_writable: fn(&mut [Read]) =
+            |read| (read[2].1.read_only, read[2].1.super_read_only) = (false, None);
+        let none_writable: fn(&mut [Read]) = |read| read[0].1.read_only = true;
+        for change in [both_writable, none_writable] {
+            assert!(matches!(with_channel(2, Receiver::Running, change), Err(DiscoverError::Loop { .. })));
+        }
+    }
+
+    #[test]
+    fn a_stopped_channel_does_not_make_the_primary_a_replica() {
+        // From one of its replicas, and from a server that is gone.
+        for source in [2, 9] {
+            let found = with_channel(source, Receiver::Stopped, |_| {}).expect("adopted");
+            assert_eq!((found.primary, &found.members[0].source), (Some(samples::id(1)), &None));
+        }
+    }
+
+    #[test]
+    fn a_stopped_writable_replica_is_not_taken_for_the_primary() {
+        let found = with_channel(2, Receiver::Stopped, |read| {
+            read[2].1.channels.clear();
+            read[2].1.executed.merge(&samples::set(&format!("{}:1-5", samples::id(2).0)));
+        });
+        assert_eq!(found.expect("adopted").primary, Some(samples::id(2)));
     }
 
     #[test]

@@ -68,10 +68,19 @@ impl Servers for SqlServers {
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
         let address = address.clone();
         async move {
-            let reading = probe::read_once(&address, &self.account, self.node, true, READ).await?;
+            let mut reading = probe::read_once(&address, &self.account, self.node, true, READ).await?;
+            self.add_inherited(&address, &mut reading.facts);
             Ok(reading.facts)
         }
         .boxed()
+    }
+
+    fn set_inherited(&self, target: &Target, inherited: GtidSet) {
+        self.executor.inherited().set(target, inherited);
+    }
+
+    fn add_inherited(&self, address: &Address, facts: &mut ServerFacts) {
+        self.executor.inherited().add_to(address, facts);
     }
 
     fn inspect(&self, address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
@@ -122,6 +131,7 @@ impl Servers for SqlServers {
 
     fn forget(&self, server: &ServerId) {
         self.executor.forget(server);
+        self.executor.inherited().forget(server);
     }
 
     fn drop_all(&self) {
@@ -177,6 +187,10 @@ impl Probe for Watched {
     fn inventory_now(&self) {
         self.probe.inventory_now();
         self.inspector.now();
+    }
+
+    fn inventory_without_inspection(&self) {
+        self.probe.inventory_now();
     }
 
     fn set(&self, settings: ProbeSettings) {
