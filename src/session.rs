@@ -17,7 +17,6 @@ mod rows;
 mod settings;
 mod trail;
 
-#[allow(unused_imports)]
 pub(crate) use self::facts::routine as scheduled_events;
 
 #[doc(hidden)]

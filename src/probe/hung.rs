@@ -23,6 +23,10 @@ impl HungProbes {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn remove(&mut self, ended: &[u32]) {
         self.0.retain(|id| !ended.contains(id));
     }

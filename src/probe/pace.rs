@@ -83,6 +83,11 @@ impl Pace {
         self.due = now;
     }
 
+    /// Makes the next regular probe an inventory.
+    pub fn make_inventory_due(&mut self, now: Instant) {
+        self.inventory_due = now;
+    }
+
     /// A look has begun. One that came late does not move those after it: what a pause of this node made due at once would
     /// else be due at once for ever.
     pub fn began(&mut self, now: Instant) {

@@ -228,6 +228,8 @@ impl Prober {
                 self.urgents.add(Urgent { until: now + bound, seq, last: None, silent, answer });
             }
             Command::Reprobe => self.pace.hurry(now),
+            // A probe at once would leave the inventory out again, and the caller would ask again at once.
+            Command::Inventory if !self.hung.is_empty() => self.pace.make_inventory_due(now),
             Command::Inventory => self.pace.hurry_inventory(now),
             Command::Settings(settings) => {
                 let dialled = self.pace.dial_again(now);

@@ -23,6 +23,7 @@ use crate::{
             observation::AttemptEnd,
             problem::{self, View},
         },
+        plan::events,
         replicated::{State, state::DESIRED_STATE_LEVEL},
         structure::Cluster,
     },
@@ -33,7 +34,7 @@ use crate::{
         server::{ClusterId, ServerId},
     },
     probe::{Outcome, ProbeEvent},
-    server::{leader::gather::RESTART_GAP, tools::Tools},
+    server::{discovery::add_inherited_gtids, leader::gather::RESTART_GAP, tools::Tools},
 };
 
 /// Probe ends under way to the observer. Probers wait when it is full; they have nothing better to do.
@@ -208,6 +209,10 @@ impl Observer {
         commits: Option<&CommitQueue>,
     ) {
         let Some(scene) = self.scenes.get_mut(id) else { return };
+        let facts = facts.map(|mut facts| {
+            add_inherited_gtids(&self.tools, id, &scene.observations, server, &mut facts);
+            facts
+        });
         let (Some(watched), Some(seen)) = (scene.servers.get_mut(server), scene.observations.get_mut(server))
         else {
             return;
@@ -242,11 +247,17 @@ impl Observer {
                 cluster.channel_of(cluster.members.get(server)?, facts)
             });
             let expected = Some(&watched.target.identity).filter(|_| !planted(Mistake::StrangerBelieved));
+            if let Some(facts) = &facts {
+                watched.watch.note_confirmation(state.confirmed.get(server).copied(), facts);
+            }
             watched.watch.attempt(seen, at_ms, end, facts.clone(), expected, channel);
             channel.map(|channel| channel.receiver)
         });
         if let (Some((_, AttemptEnd::Answered)), Some(facts)) = (&seen.last_attempt, facts) {
             watched.watch.asked_ms = Some(began_ms);
+            if scene.primary.as_ref() == Some(server) && events::needs_inventory(&facts) {
+                watched.probe.inventory_without_inspection();
+            }
             seen.pending_commits.record(commits, position_moved, at_ms);
             scene.follow_life(server, &facts, receiver, (began_ms, at_ms));
             self.tools.read(|state| {

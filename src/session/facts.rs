@@ -162,8 +162,9 @@ impl FactsReader {
                 return Ok(Reading { facts, lacking: self.lacking.clone(), commits });
             };
             let Some((part, sql)) = statements.get(answer.sets.len()) else { return Err(error.into()) };
-            if *part == Part::Purged {
-                // Somebody may have deleted the file by hand: the server is none the worse for it.
+            if matches!(part, Part::Purged | Part::Events) {
+                // Somebody may have deleted the file by hand: the server is none the worse for it. MariaDB lists no
+                // events if its event tables are outdated.
                 profile.without.push(*part);
             } else if matches!(part, Part::Commits | Part::Transactions) {
                 // The facts do not depend on these, and the inventory reports a missing PROCESS privilege.

@@ -80,6 +80,8 @@ pub struct Watch {
     rhythm_since_ms: u64,
     /// End of this node's last short pause.
     resumed_ms: u64,
+    /// Log index of the last `quorate confirm` that was taken into account.
+    confirmed: Option<u64>,
 }
 
 impl Watch {
@@ -92,6 +94,19 @@ impl Watch {
     pub fn begin_rhythm(&mut self, seen: &mut Observation, now_ms: u64) {
         self.rhythm_since_ms = now_ms;
         seen.recent_pause_ms = None;
+    }
+
+    /// Handles an operator's `confirm` of this server, which may have been restored from a backup since it was last recognised. If
+    /// it holds less than before, it is not trusted as an acker until it has caught up with the primary again.
+    pub fn note_confirmation(&mut self, confirmed: Option<u64>, facts: &ServerFacts) {
+        if std::mem::replace(&mut self.confirmed, confirmed) == confirmed {
+            return;
+        }
+        self.known = Known::default();
+        let in_hand = facts.in_hand();
+        if self.high_water.as_ref().is_some_and(|held| !in_hand.contains(held)) {
+            self.life = None;
+        }
     }
 
     /// Takes a finished attempt into `seen`. `expected` is what the server must say of itself, `channel` the one of
@@ -235,8 +250,13 @@ impl Watch {
             &mut seen.source_heard_ms,
             &mut seen.source_noticed_ms,
             &mut seen.source_lost_ms,
+            &mut seen.ack_wait_since_ms,
             &mut self.pause_seen_ms,
         ];
+        if let Some(idle) = &mut seen.receiver_idle {
+            later(&mut idle.since_ms);
+            idle.missing_since_ms.iter_mut().for_each(later);
+        }
         times.into_iter().flatten().for_each(later);
         seen.last_attempt.iter_mut().for_each(|(at, _)| later(at));
         later(&mut self.rhythm_since_ms);
