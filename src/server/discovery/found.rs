@@ -165,6 +165,9 @@ fn primary_with_a_channel(members: &[Member], read: &[Read]) -> Option<usize> {
     let [at] = writable[..] else { return None };
     let (writer, facts) = (&members[at], &read[at].1);
     let source = members.iter().position(|member| writer.source.as_ref() == Some(&member.server));
+    if source == Some(at) {
+        return None;
+    }
     if source.is_some_and(|source| members[source].source.as_ref() == Some(&writer.server)) {
         return (facts.channels.len() == 1).then_some(at);
     }
@@ -335,6 +338,7 @@ mod tests {
         let both_writable: fn(&mut [Read]) =
             |read| (read[2].1.read_only, read[2].1.super_read_only) = (false, None);
         let none_writable: fn(&mut [Read]) = |read| read[0].1.read_only = true;
+        assert!(matches!(with_channel(1, Receiver::Running, |_| {}), Err(DiscoverError::Loop { .. })));
         for change in [both_writable, none_writable] {
             assert!(matches!(with_channel(2, Receiver::Running, change), Err(DiscoverError::Loop { .. })));
         }
