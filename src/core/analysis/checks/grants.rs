@@ -63,13 +63,26 @@ const OPENS: [&str; 6] = [
     "READ_ONLY ADMIN",
 ];
 
+/// A promotion is certain to fail without these: the receiver cannot be stopped, or the server cannot be made writable.
+const ESSENTIAL: [&str; 4] =
+    ["REPLICATION_SLAVE_ADMIN", "REPLICATION SLAVE ADMIN", "SYSTEM_VARIABLES_ADMIN", "READ_ONLY ADMIN"];
+
 /// Why that server could not be made a primary for want of a grant.
 pub fn hinder(access: &Access) -> Option<String> {
-    let opens: Vec<&str> =
-        lacking(access).iter().map(|need| need.privilege).filter(|name| OPENS.contains(name)).collect();
-    let names = opens.join(", ");
+    lacking_among(access, &OPENS)
+}
+
+/// Returns the missing grants that would make a failover to this server fail, with the statement that grants them.
+pub fn fails_promotion(access: &Access) -> Option<String> {
+    lacking_among(access, &ESSENTIAL)
+}
+
+fn lacking_among(access: &Access, privileges: &[&str]) -> Option<String> {
+    let lacking: Vec<&str> =
+        lacking(access).iter().map(|need| need.privilege).filter(|name| privileges.contains(name)).collect();
+    let names = lacking.join(", ");
     let account = &access.account;
-    (!opens.is_empty()).then(|| format!("{account} lacks {names} there: GRANT {names} ON *.* TO {account}"))
+    (!lacking.is_empty()).then(|| format!("{account} lacks {names} there: GRANT {names} ON *.* TO {account}"))
 }
 
 /// Returns whether SUPER stands in for `privilege` on this server. MariaDB took READ_ONLY ADMIN out of SUPER in 10.11, and all other
@@ -285,6 +298,7 @@ mod tests {
             let access = Access { version, has_events: true, ..access(Flavor::MariaDb, &lines) };
             let names: Vec<&str> = lacking(&access).iter().map(|need| need.privilege).collect();
             assert_eq!(names.join(", "), expected);
+            assert_eq!(fails_promotion(&access).is_some(), !expected.is_empty(), "{expected}");
             assert_eq!(!for_events(&access).is_empty(), lacks_for_events, "{expected}");
         }
     }
