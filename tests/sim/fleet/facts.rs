@@ -103,7 +103,7 @@ impl SimServer {
             source_wait_no_replica: Some(self.semi.source.wait_no_replica),
             source_wait_for: Some(wait_for),
             source_clients: Some(self.semi_sync_clients()),
-            source_waiting: None,
+            source_waiting: Some(self.waiting_commits()),
             source_after_sync: Some(true),
             replica_enabled: Some(self.semi.replica_enabled),
             replica_status: Some(self.semi.replica_on),
