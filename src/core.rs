@@ -5,6 +5,7 @@ pub mod analysis;
 pub mod operation;
 pub mod plan;
 pub mod publish;
+pub mod reconcile;
 pub mod refusal;
 pub mod replicated;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The daemon: joins the parts and decides nothing.
 //!
-//! `observer` sees, `reporter` carries verdicts to the leader, `leader` proposes and keeps the record, `driver` carries
-//! a recovery out, `fencer` fences returned primaries, `peer` answers other nodes: these are the `actors` of a node, and
+//! `observer` sees, `reporter` carries verdicts to the leader, `leader` starts recoveries, `reconciler` keeps the records and
+//! the desired state, `driver` carries a recovery out, `fencer` fences returned primaries, `peer` answers other nodes: these are the `actors` of a node, and
 //! know the world by its `ports` only. `backend` answers the API.
 
 pub mod actors;
@@ -23,6 +23,7 @@ pub mod pause_point;
 pub mod peer;
 pub mod ports;
 pub mod publisher;
+mod reconciler;
 mod renewal;
 pub mod reporter;
 pub mod rescue;

@@ -52,8 +52,19 @@ const NEVER_IN_CORE: &[&str] = &[
 ];
 
 /// The actors of `server`: a simulation runs these very files over ports of its own.
-const ACTORS: &[&str] =
-    &["actors", "discovery", "driver", "fencer", "group", "leader", "observer", "peer", "reporter", "tools"];
+const ACTORS: &[&str] = &[
+    "actors",
+    "discovery",
+    "driver",
+    "fencer",
+    "group",
+    "leader",
+    "observer",
+    "peer",
+    "reconciler",
+    "reporter",
+    "tools",
+];
 
 /// The one file below them that is the daemon's alone: it speaks gRPC.
 const DAEMON_ONLY: &[&str] = &["server/peer/service"];

@@ -30,6 +30,11 @@ use crate::{
 /// Held from a plan to its commit, so that the next plan knows of it: two that each leave enough ackers may leave none together.
 static PLANNING: Mutex<()> = Mutex::const_new(());
 
+/// How long a request waits for a running automatic repair of its cluster.
+const REPAIR_WAIT_MS: u32 = 1_000;
+/// How often the servers are read if automatic repairs keep outdating the reading.
+const READ_ATTEMPTS: u32 = 2;
+
 /// The service.
 pub struct Arrange {
     /// Where its calls arrive.
@@ -61,9 +66,7 @@ async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb
     }
     let wish = input.wish.ok_or_else(|| bad_field("wish", "say what is wished"))?;
     let (cluster, ask) = dispatcher.look(|state| Names::of(state).ask(wish))?;
-    let mut reading = dispatcher.look(|state| found(state.find_cluster(&cluster.0)).map(Reading::begin))?;
-    // What was seen a moment ago may be from before the last operation.
-    reading.facts = dispatcher.backend.facts(&cluster).await;
+    let reading = read(&dispatcher, &cluster).await?;
     let _turn = PLANNING.lock().await;
     let (start, notes) =
         dispatcher.look(|state| wish::start(state, &reading, &ask)).map_err(|why| refused(&why))?;
@@ -77,6 +80,29 @@ async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb
     match input.validate_only {
         true => Ok(as_planned),
         false => operation_of(&dispatcher, effect.index),
+    }
+}
+
+/// Reads the servers of a cluster. A running automatic repair is waited for briefly, so that it does not refuse the request.
+async fn read(dispatcher: &Dispatcher, cluster: &ClusterId) -> Result<Reading, Status> {
+    let no_repair = |state: &State| state.open_operations(cluster).all(|operation| !operation.each);
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        if !dispatcher.look(no_repair) {
+            lists::wait(dispatcher, REPAIR_WAIT_MS, no_repair).await?;
+        }
+        let (mut reading, since_ms) = dispatcher.look(|state| {
+            found(state.find_cluster(&cluster.0)).map(|cluster| (Reading::begin(cluster), state.log_time_ms))
+        })?;
+        reading.since_ms = since_ms;
+        // The observer's facts may predate the last operation.
+        reading.facts = dispatcher.backend.facts(cluster).await;
+        let is_current =
+            |state: &State| no_repair(state) && !reading.overtaken_by(state).any(|other| other.each);
+        if attempts == READ_ATTEMPTS || dispatcher.look(is_current) {
+            return Ok(reading);
+        }
     }
 }
 

@@ -113,6 +113,7 @@ reads!(
     ExplainRequest,
     GetSettingsRequest,
     GetPolicyRequest,
+    GetClusterPolicyRequest,
     ListEventsRequest,
     ListOperationsRequest,
 );
@@ -132,6 +133,7 @@ mutations!(
     SetPromotionRuleRequest,
     SetTagRequest,
     SetPolicyRequest,
+    SetClusterPolicyRequest,
     ArrangeRequest,
 );
 

@@ -4,13 +4,17 @@ use serde_json::{Map, Value};
 use tonic::{Code, Status};
 
 use super::{
-    dispatcher::{Dispatcher, Mutation},
+    dispatcher::{Dispatcher, Mutation, found},
     forward::service,
     status::{bad_field, status},
 };
 use crate::{
-    core::{publish, replicated::Change},
-    model::policy::Policy as Settings,
+    core::{
+        publish,
+        replicated::{Change, State},
+        structure::Cluster,
+    },
+    model::policy::{ClusterPolicy, Overrides, Policy as Settings},
     proto::v1::{self as pb, policy_client::PolicyClient, policy_server},
 };
 
@@ -26,6 +30,8 @@ pub struct Policy {
 service!(Policy: policy_server::Policy, PolicyClient<crate::api::backend::LeaderChannel> {
     get_policy(GetPolicyRequest) -> PolicyDocument;
     set_policy(SetPolicyRequest) -> PolicyDocument;
+    get_cluster_policy(GetClusterPolicyRequest) -> ClusterPolicyDocument;
+    set_cluster_policy(SetClusterPolicyRequest) -> ClusterPolicyDocument;
 });
 
 async fn get_policy(
@@ -58,35 +64,106 @@ async fn set_policy(
     })
 }
 
+async fn get_cluster_policy(
+    dispatcher: Dispatcher,
+    input: pb::GetClusterPolicyRequest,
+) -> Result<pb::ClusterPolicyDocument, Status> {
+    dispatcher.look(|state| {
+        let cluster = found(state.find_cluster(&input.cluster))?;
+        Ok(cluster_document(state, cluster, state.cluster_policies.get(&cluster.id), 0))
+    })
+}
+
+async fn set_cluster_policy(
+    dispatcher: Dispatcher,
+    input: pb::SetClusterPolicyRequest,
+) -> Result<pb::ClusterPolicyDocument, Status> {
+    if !(1..=SETTINGS_MAX).contains(&(input.settings.len() + input.unset.len())) {
+        return Err(bad_field("settings", format!("name 1 to {SETTINGS_MAX} keys")));
+    }
+    let mutation =
+        Mutation { request_id: &input.request_id, validate_only: input.validate_only, by: &input.by };
+    let mut wanted = None;
+    let effect = dispatcher.mutate(mutation, |state| {
+        let cluster = found(state.find_cluster(&input.cluster))?;
+        let own = with_changes(state, cluster, &input)?;
+        let (cluster, overrides) = (cluster.id.clone(), own.overrides.clone());
+        wanted = Some(own);
+        let version = if input.version == 0 { state.policy_version } else { input.version };
+        Ok(Change::SetClusterPolicy { cluster, version, overrides })
+    });
+    let effect = effect.await?;
+    dispatcher.look(|state| {
+        let cluster = found(state.find_cluster(&input.cluster))?;
+        Ok(match wanted.filter(|_| input.validate_only) {
+            Some(own) => cluster_document(state, cluster, Some(&own), 0),
+            None => cluster_document(state, cluster, state.cluster_policies.get(&cluster.id), effect.index),
+        })
+    })
+}
+
+/// Returns the cluster's policy with the request's keys set and removed.
+fn with_changes(
+    state: &State,
+    cluster: &Cluster,
+    input: &pb::SetClusterPolicyRequest,
+) -> Result<ClusterPolicy, Status> {
+    let known = state.policy.keys();
+    if let Some(key) = input.unset.iter().find(|key| !known.contains_key(*key)) {
+        return Err(unknown_key(key, known.keys()));
+    }
+    let mut overrides: Overrides =
+        state.cluster_policies.get(&cluster.id).map(|own| own.overrides.clone()).unwrap_or_default();
+    overrides.retain(|key, _| !input.unset.contains(key));
+    for setting in &input.settings {
+        overrides.insert(setting.key.clone(), checked_value(&known, setting)?.to_string());
+    }
+    ClusterPolicy::new(&state.policy, overrides).map_err(invalid)
+}
+
+fn cluster_document(
+    state: &State,
+    cluster: &Cluster,
+    own: Option<&ClusterPolicy>,
+    log_index: u64,
+) -> pb::ClusterPolicyDocument {
+    let effective = own.map_or(&state.policy, |own| &own.effective);
+    let mut group_values = document(0, &state.policy, 0).settings;
+    group_values.retain(|setting| own.is_some_and(|own| own.overrides.contains_key(&setting.key)));
+    let policy = Some(document(state.policy_version, effective, log_index));
+    pb::ClusterPolicyDocument { cluster: cluster.name().to_owned(), policy, group_values }
+}
+
+/// Parses the value of one setting and checks its type. An error names the key.
+fn checked_value(known: &Map<String, Value>, setting: &pb::Setting) -> Result<Value, Status> {
+    let key = setting.key.as_str();
+    if !known.contains_key(key) {
+        return Err(unknown_key(key, known.keys()));
+    }
+    let value: Value = serde_json::from_str(&setting.value)
+        .map_err(|error| bad_field(key, format!("`{}` is no JSON value: {error}", setting.value)))?;
+    // Alone over the defaults, so that a type error can only be this key's.
+    serde_json::from_value::<Settings>(Value::Object(Map::from_iter([(key.to_owned(), value.clone())])))
+        .map_err(|error| bad_field(key, format!("{error}{}", unit_of(key))))?;
+    Ok(value)
+}
+
+/// Returns the error for an invalid combination of values. `why` names the key.
+fn invalid(why: String) -> Status {
+    status(Code::InvalidArgument, "INVALID_ARGUMENT", why, vec![("field", "settings".into())], None)
+}
+
 /// The policy with some keys replaced; errors name the key.
 fn merged(policy: &Settings, settings: &[pb::Setting]) -> Result<Settings, Status> {
     let mut all = policy.keys();
     for setting in settings {
-        let key = setting.key.as_str();
-        if !all.contains_key(key) {
-            return Err(unknown_key(key, all.keys()));
-        }
-        let value = serde_json::from_str(&setting.value)
-            .map_err(|error| bad_field(key, format!("`{}` is no JSON value: {error}", setting.value)))?;
-        let one = Map::from_iter([(key.to_owned(), value)]);
-        // Alone over the defaults: an error of its type names this key and no other.
-        serde_json::from_value::<Settings>(Value::Object(one.clone()))
-            .map_err(|error| bad_field(key, format!("{error}{}", unit_of(key))))?;
-        all.extend(one);
+        let value = checked_value(&all, setting)?;
+        all.insert(setting.key.clone(), value);
     }
     let policy: Settings =
         serde_json::from_value(Value::Object(all)).map_err(|error| bad_field("settings", error))?;
-    match policy.check().and_then(|()| publish::check(&policy.sinks)) {
-        Ok(()) => Ok(policy),
-        // The text names its key.
-        Err(why) => Err(status(
-            Code::InvalidArgument,
-            "INVALID_ARGUMENT",
-            why,
-            vec![("field", "settings".into())],
-            None,
-        )),
-    }
+    policy.check().and_then(|()| publish::check(&policy.sinks)).map_err(invalid)?;
+    Ok(policy)
 }
 
 fn unit_of(key: &str) -> &'static str {

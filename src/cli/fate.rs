@@ -33,12 +33,12 @@ macro_rules! asked {
 asked!(Reads:
     ListClustersRequest, GetClusterRequest, ListProblemsRequest, ListRecoveriesRequest, ListObservationsRequest, GetRecoveryRequest,
     GetPlanRequest, ExplainRequest, GetSettingsRequest, GetPolicyRequest, ListEventsRequest, WatchEventsRequest,
-    StatusRequest, WaitRecoveryRequest, BackupRequest, CheckRequest,
+    StatusRequest, WaitRecoveryRequest, BackupRequest, CheckRequest, GetClusterPolicyRequest,
 );
 asked!(ChangesOnce:
     DiscoverRequest, ForgetServerRequest, ForgetClusterRequest, SetAliasRequest, ConfirmMemberRequest,
     AcknowledgeRequest, FailoverRequest, SwitchoverRequest, SetRecoveriesRequest, SetDowntimeRequest,
-    SetMaintenanceRequest, SetPromotionRuleRequest, SetTagRequest, SetPolicyRequest,
+    SetMaintenanceRequest, SetPromotionRuleRequest, SetTagRequest, SetPolicyRequest, SetClusterPolicyRequest,
 );
 asked!(ChangesAgain:
     InitRequest, AddNodeRequest, MakeVoterRequest, RemoveNodeRequest, ReplaceNodeRequest, TransferLeaderRequest,

@@ -54,7 +54,8 @@ pub fn cluster(c: &pb::Cluster) -> Value {
         "cluster": c.cluster, "alias": text(&c.alias), "flavor": c.flavor,
         "primary": text(&c.primary), "primary_server": text(&c.primary_server), "primary_epoch": c.primary_epoch,
         "generation": c.generation,
-        "durability": {"mode": durability.mode, "acks": durability.acks, "ackers": durability.ackers, "why": text(&durability.why)},
+        "durability": {"mode": durability.mode, "acks": durability.acks, "ackers": durability.ackers, "why": text(&durability.why),
+            "may_start_writable": durability.may_start_writable},
         "tree": tree(&c.members),
         "problems": all(&c.problems, problem),
         "blocks": all(&c.blocks, block),
@@ -329,6 +330,14 @@ pub fn policy(p: &pb::PolicyDocument) -> Value {
     let defaults: Map<String, Value> =
         p.settings.iter().map(|s| (s.key.clone(), value(&s.default_value))).collect();
     json!({"version": p.version, "settings": settings, "defaults": defaults})
+}
+
+/// The policy in force for one cluster, with the keys that the cluster overrides.
+pub fn cluster_policy(p: &pb::ClusterPolicyDocument) -> Value {
+    let mut all = policy(&p.policy.clone().unwrap_or_default());
+    all["cluster"] = p.cluster.clone().into();
+    all["overrides"] = p.group_values.iter().map(|setting| setting.key.clone()).collect();
+    all
 }
 
 /// What people have set.

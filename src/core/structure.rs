@@ -1,8 +1,12 @@
 //! Clusters and their members as the group knows them. Membership is committed; nothing is concluded from absence.
 
+pub mod boot_settings;
 pub mod care;
+pub mod desired;
+pub mod listing;
 pub mod orders;
 pub mod recognise;
+pub mod starts;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,6 +15,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use self::{desired::Desired, starts::Starts};
 use crate::model::{
     address::Address,
     facts::{Channel, ServerFacts},
@@ -83,7 +88,29 @@ pub enum Durability {
     },
 }
 
+/// The start of the ids under which semi-sync replicas that are not members stand among the recorded ackers.
+const UNKNOWN_ACKER: &str = "unknown semi-sync replica ";
+
 impl Durability {
+    /// Returns the placeholder for the `n`th semi-sync replica that the primary counts and that is not a known member. A failover
+    /// treats it like an acker that cannot be reached.
+    pub fn unknown_acker(n: usize) -> ServerId {
+        ServerId(format!("{UNKNOWN_ACKER}{n}"))
+    }
+
+    /// Returns whether `server` is such a placeholder.
+    pub fn is_unknown_acker(server: &ServerId) -> bool {
+        server.0.starts_with(UNKNOWN_ACKER)
+    }
+
+    /// Returns the servers that may have acknowledged a commit.
+    pub fn ackers(&self) -> &[ServerId] {
+        match self {
+            Self::SemiSync { ackers, .. } => ackers,
+            Self::Async | Self::Unprotected { .. } => &[],
+        }
+    }
+
     /// The same, with these among those who may acknowledge; without semi-sync nobody does.
     pub fn with(self, more: impl IntoIterator<Item = ServerId>) -> Self {
         match self {
@@ -200,6 +227,12 @@ pub struct Cluster {
     /// What sinks do not take of what happened here, by their names in policy.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub untold: BTreeMap<String, Untold>,
+    /// What operators asked for.
+    #[serde(default, skip_serializing_if = "Desired::is_default")]
+    pub desired: Desired,
+    /// How its servers were seen to start.
+    #[serde(default, skip_serializing_if = "Starts::is_empty")]
+    pub starts: Starts,
 }
 
 /// The one receiver that is restarted to find out whether a silent primary lives (ADR 0005).
@@ -239,6 +272,8 @@ impl Cluster {
             retry_not_before_ms: 0,
             witness: None,
             untold: BTreeMap::new(),
+            desired: Desired::default(),
+            starts: Starts::default(),
         }
     }
 

@@ -7,6 +7,11 @@ use super::{
     server::{Flavor, Version},
 };
 
+/// The prefix of the names under which MySQL's persisted variables stand in [`Access::settings`].
+pub const PERSISTED: &str = "persisted_value_of_";
+/// The name under which the value that MariaDB's configuration gives `read_only` stands there.
+pub const CONFIGURED_READ_ONLY: &str = "configured_read_only";
+
 /// What one node found out about one server. Nothing in it is secret.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Access {
@@ -101,6 +106,16 @@ impl Access {
             Login::Refused { worked, .. } => *worked,
             Login::Unknown { .. } => false,
         }
+    }
+
+    /// Returns the value of a variable in MySQL's `mysqld-auto.cnf`.
+    pub fn persisted(&self, name: &str) -> Option<&str> {
+        self.setting(&format!("{PERSISTED}{name}"))
+    }
+
+    /// Returns whether MariaDB reports that `read_only=ON` comes from its configuration. It can tell only until the variable is set.
+    pub fn is_configured_read_only(&self) -> bool {
+        self.setting(CONFIGURED_READ_ONLY) == Some("ON")
     }
 
     /// A setting, where it was read.

@@ -1,6 +1,8 @@
 //! Policy: replicated settings, the same on all nodes. Defaults are safe and stand here only.
 
 mod overrides;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -170,6 +172,17 @@ fn is_default_write_probe_interval(interval_ms: &u64) -> bool {
 /// Default of `write_probe_interval_ms`.
 const WRITE_PROBE_INTERVAL_MS: u64 = 1_000;
 
+fn is_default_stalled_commits_delay(delay_ms: &u64) -> bool {
+    *delay_ms == STALLED_COMMITS_DELAY_MS
+}
+
+/// Default of `failover_stalled_commits_ms`.
+const STALLED_COMMITS_DELAY_MS: u64 = 15_000;
+
+fn is_true(value: &bool) -> bool {
+    *value
+}
+
 /// Keys that came after the first feature level, with their defaults in JSON. Nodes that do not know them refuse a policy that
 /// names them: so each is written only where it differs from its default, and setting it needs the level that brought it.
 const ADDED: &[(&str, &str, u32)] = &[
@@ -191,7 +204,8 @@ const ADDED: &[(&str, &str, u32)] = &[
     ("sinks", "{}", 3),
     ("ask_first", "null", 3),
     ("write_probe_interval_ms", "1000", 8),
-    ("failover_stalled_commits_ms", "0", 8),
+    ("failover_stalled_commits_ms", "15000", 8),
+    ("reopen_restarted_primary", "true", 8),
 ];
 
 /// All times in milliseconds; log time where the replicated state measures them. The comments are the reference of the keys:
@@ -330,10 +344,13 @@ pub struct Policy {
     /// Interval of the probe write on an idle primary, which shows whether it can commit; 0: no probe writes. Default 1000.
     #[serde(skip_serializing_if = "is_default_write_probe_interval")]
     pub write_probe_interval_ms: u64,
-    /// Fail over when the primary's commits have been stalled for this long; 0: only raise the problem. A newly created group
-    /// sets it to 15000. Default 0.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Fail over when the primary's commits have been stalled for this long; 0: only raise the problem. A group that is upgraded
+    /// from a release without this key starts with 0. Default 15000.
+    #[serde(skip_serializing_if = "is_default_stalled_commits_delay")]
     pub failover_stalled_commits_ms: u64,
+    /// Make a primary writable again that restarted read-only, if it lost nothing and no other server is writable. Default true.
+    #[serde(skip_serializing_if = "is_true")]
+    pub reopen_restarted_primary: bool,
 }
 
 /// Longest time that a policy may name: 366 days.
@@ -403,7 +420,8 @@ impl Default for Policy {
             datacenter_query: None,
             failover_lag_max_s: 0,
             write_probe_interval_ms: WRITE_PROBE_INTERVAL_MS,
-            failover_stalled_commits_ms: 0,
+            failover_stalled_commits_ms: STALLED_COMMITS_DELAY_MS,
+            reopen_restarted_primary: true,
         }
     }
 }
@@ -547,52 +565,5 @@ impl Policy {
             ("write_probe_interval_ms", self.write_probe_interval_ms),
             ("failover_stalled_commits_ms", self.failover_stalled_commits_ms),
         ]
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_number_has_an_upper_bound() {
-        let defaults = Policy::default().keys();
-        for (key, _) in defaults.iter().filter(|(_, value)| value.is_u64()) {
-            for huge in [u64::MAX, u64::MAX / 2, 1 << 63, u64::from(u32::MAX)] {
-                let mut wrong = defaults.clone();
-                wrong.insert(key.clone(), huge.into());
-                let Ok(policy) = serde_json::from_value::<Policy>(wrong.into()) else { continue };
-                match policy.check() {
-                    Err(why) => assert!(why.contains(&format!("`{key}`")) || huge < 1 << 40, "{key}: {why}"),
-                    // The largest of 32 bits is 50 days.
-                    Ok(()) => assert!(huge == u64::from(u32::MAX) && key.ends_with("_ms"), "{key} = {huge}"),
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn what_the_first_release_does_not_know_is_written_only_where_it_is_set() {
-        let written = serde_json::to_value(Policy::default()).unwrap();
-        assert_eq!(written.as_object().unwrap().len(), 35, "a new key belongs into ADDED");
-        for (key, default, level) in ADDED {
-            assert!(written.get(key).is_none(), "{key}");
-            let one = Map::from_iter([((*key).to_owned(), serde_json::from_str(default).unwrap())]);
-            assert_eq!(serde_json::from_value::<Policy>(one.into()).unwrap(), Policy::default(), "{key}");
-            assert!(*level > 1, "{key}");
-        }
-        assert_eq!(Policy::default().level(), 1);
-        let told = Policy { on_writable_replica: OnWritableReplica::Tell, ..Policy::default() };
-        assert_eq!(told.level(), 2);
-        assert_eq!(Policy::default().changes(&told), [r#"on_writable_replica "close" -> "tell""#]);
-    }
-
-    #[test]
-    fn a_change_of_policy_is_told_by_key() {
-        let before = Policy::default();
-        let datacenters = BTreeMap::from([("db1".to_owned(), "dc1".to_owned())]);
-        let after = Policy { lag_s: 30, datacenters, ..Policy::default() };
-        assert_eq!(before.changes(&after), [r#"datacenters {} -> {"db1":"dc1"}"#, "lag_s 10 -> 30"]);
-        assert!(before.changes(&before).is_empty());
     }
 }

@@ -43,7 +43,7 @@ impl Isolation {
         let mut applied = self.tools.ports.log.applied();
         let mut heard = Instant::now();
         loop {
-            let after_ms = self.tools.read(|state| state.policy.demote_isolated_ms);
+            let after_ms = self.tools.read(shortest_delay_ms);
             if after_ms == 0 {
                 if applied.changed().await.is_err() {
                     return;
@@ -57,15 +57,20 @@ impl Isolation {
             let barrier = self.tools.within(left, self.tools.ports.log.read_barrier()).await;
             match barrier {
                 Some(Ok(_)) => heard = asked,
-                _ if heard.elapsed() >= after => self.close_primaries().await,
+                _ if heard.elapsed() >= after => self.close_primaries(heard.elapsed()).await,
                 _ => {}
             }
             self.tools.sleep(ASK_EVERY).await;
         }
     }
 
-    async fn close_primaries(&self) {
-        let ids: Vec<ClusterId> = self.tools.read(|state| state.clusters.keys().cloned().collect());
+    async fn close_primaries(&self, cut_off_for: Duration) {
+        let ids: Vec<ClusterId> = self.tools.read(|state| {
+            let is_due = |id: &&ClusterId| {
+                (1..=cut_off_for.as_millis()).contains(&state.policy_of(id).demote_isolated_ms.into())
+            };
+            state.clusters.keys().filter(is_due).cloned().collect()
+        });
         join_all(ids.into_iter().map(|id| self.close_primary(id))).await;
     }
 
@@ -84,11 +89,18 @@ impl Isolation {
     }
 }
 
+/// Returns the shortest `demote_isolated_ms` of any cluster, or 0 if no policy sets it.
+fn shortest_delay_ms(state: &State) -> u64 {
+    let policies = state.cluster_policies.values().map(|own| &own.effective).chain([&state.policy]);
+    policies.map(|policy| policy.demote_isolated_ms).filter(|delay_ms| *delay_ms > 0).min().unwrap_or(0)
+}
+
 /// The primary that takes writes, where this node reaches it and at most half of its replicas: the others are on the other side.
 fn isolated(state: &State, cluster: &Cluster, seen: &Seen) -> Option<Target> {
     let primary = cluster.primary_member()?;
     let answers = |o: &Observation| matches!(o.last_attempt, Some((_, AttemptEnd::Answered)));
-    let fresh_ms = state.policy.silence_ms.max(state.policy.replica_probe_interval_ms * 2);
+    let policy = state.policy_of(&cluster.id);
+    let fresh_ms = policy.silence_ms.max(policy.replica_probe_interval_ms * 2);
     let is_reached = |server: &ServerId| {
         seen.observations.get(server).is_some_and(|o| {
             let age_ms = o.answered_ms.map(|at| seen.now_ms.saturating_sub(at));

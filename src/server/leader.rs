@@ -1,28 +1,19 @@
-//! What only the leader does: collect the nodes' verdicts, call urgent rounds, propose recoveries, drive them, carry
-//! standing orders out, and keep the record of clusters current.
+//! What only the leader does: collect the nodes' verdicts, call urgent rounds, and start and drive recoveries and
+//! operations. All other background work is the reconciler's, which runs for as long as the term lasts.
 //!
 //! One task; its mailbox is bounded. It acts only while this node leads, and whatever it wants done is either in the
 //! log first or is refused there.
 
-mod alone;
 pub mod care;
 mod consent;
-mod events;
 pub mod gather;
-mod level;
-mod newcomers;
 mod operations;
-mod orders;
 mod recoveries;
 mod refusals;
-mod rescue;
-mod second_step;
-mod sites;
 pub mod start;
-mod upkeep;
 mod witness;
 
-pub use upkeep::left_to;
+pub use crate::core::structure::care::left_to;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,7 +41,7 @@ use crate::{
     model::server::ClusterId,
     raft::{Committed, Leadership, ProposeError},
     server::{
-        discovery::Discovery, driver::Driven, group::SELF, observer::ObserverHandle, ports::Said,
+        discovery::Discovery, driver::Driven, group::SELF, observer::ObserverHandle, ports::Said, reconciler,
         tools::Tools,
     },
 };
@@ -158,13 +149,16 @@ pub enum Message {
         /// The verdicts at hand.
         reply: oneshot::Sender<Vec<DatedVerdict>>,
     },
-    /// A worker of ours is done with a standing order, for now.
-    OrderDone(u64),
     /// A worker of ours is done with a cluster's witness, for now.
     WitnessDone(ClusterId),
-    /// An upkeep pass ended.
+    /// Ignored; kept for programs that were written against an earlier release.
+    #[doc(hidden)]
+    OrderDone(u64),
+    /// Ignored, like `OrderDone`.
+    #[doc(hidden)]
     UpkeepDone,
-    /// A look for dead sources ended.
+    /// Ignored, like `OrderDone`.
+    #[doc(hidden)]
     RescuesDone,
 }
 
@@ -209,30 +203,24 @@ impl LeaderHandle {
 }
 
 /// Starts the task and returns its mailbox.
-pub fn lead(tools: Tools, observer: ObserverHandle, discovery: Arc<Discovery>) -> LeaderHandle {
+pub fn lead(tools: Tools, observer: ObserverHandle, _discovery: Arc<Discovery>) -> LeaderHandle {
     let (inbox, messages) = mpsc::channel(INBOX);
     let spawner = tools.clone();
     let leader = Leader {
         tools,
         observer,
-        discovery,
         inbox: inbox.clone(),
         leadership: Leadership::default(),
         gathered: Gathered::default(),
         driven: BTreeMap::new(),
         gathering: BTreeMap::new(),
         takeovers: BTreeMap::new(),
-        orders: BTreeSet::new(),
         operations: BTreeMap::new(),
-        rescues: Default::default(),
-        sites: None,
         witnesses: BTreeSet::new(),
         refusals: Refusals::default(),
         consents: consent::Consents::default(),
         logged: BTreeMap::new(),
         remembered: Remembered::default(),
-        upkeep: upkeep::Upkeep::default(),
-        level_rounds: level::Rounds::default(),
         work: JoinSet::new(),
     };
     spawner.start(leader.run(messages));
@@ -242,7 +230,6 @@ pub fn lead(tools: Tools, observer: ObserverHandle, discovery: Arc<Discovery>) -
 struct Leader {
     tools: Tools,
     observer: ObserverHandle,
-    discovery: Arc<Discovery>,
     inbox: mpsc::Sender<Message>,
     leadership: Leadership,
     gathered: Gathered,
@@ -252,13 +239,8 @@ struct Leader {
     gathering: BTreeMap<u64, u64>,
     /// Recoveries whose take-over is being committed, with why they are then cancelled, if so.
     takeovers: BTreeMap<u64, Option<String>>,
-    /// Standing orders a worker is busy with.
-    orders: BTreeSet<u64>,
     /// Operations a worker is busy with.
     operations: BTreeMap<u64, AbortHandle>,
-    rescues: rescue::Rescues,
-    /// Asks servers where they stand.
-    sites: Option<tokio::task::AbortHandle>,
     /// Clusters whose witness a worker is busy with.
     witnesses: BTreeSet<ClusterId>,
     refusals: Refusals,
@@ -266,9 +248,6 @@ struct Leader {
     /// Verdicts already in the log, by label.
     logged: BTreeMap<(ClusterId, u64), (String, u64)>,
     remembered: Remembered,
-    upkeep: upkeep::Upkeep,
-    /// When the voters are asked what they understand.
-    level_rounds: level::Rounds,
     work: JoinSet<()>,
 }
 
@@ -314,19 +293,18 @@ impl Leader {
         self.gathered = Gathered::default();
         self.gathering.clear();
         self.takeovers.clear();
-        self.orders.clear();
         self.operations.clear();
-        self.rescues.done();
         self.witnesses.clear();
         self.refusals = Refusals::default();
         self.forget_consents();
         self.logged.clear();
         self.remembered = Remembered::default();
-        self.upkeep = upkeep::Upkeep::default();
-        self.level_rounds = level::Rounds::default();
         self.leadership = now;
         if now.is_leader {
             self.tools.ports.servers.drop_busy();
+            let leader = LeaderHandle { inbox: self.inbox.clone() };
+            let reconcile = reconciler::run(self.tools.clone(), self.observer.clone(), leader, now.term);
+            self.work.spawn(self.tools.task(reconcile));
         }
     }
 
@@ -349,14 +327,10 @@ impl Leader {
             Message::Evidence { cluster, reply } => {
                 let _ = reply.send(self.gathered.dated_verdicts(&cluster, self.tools.boottime_ms()));
             }
-            Message::OrderDone(id) => {
-                self.orders.remove(&id);
-            }
             Message::WitnessDone(cluster) => {
                 self.witnesses.remove(&cluster);
             }
-            Message::UpkeepDone => self.upkeep.done(),
-            Message::RescuesDone => self.rescues.done(),
+            Message::OrderDone(_) | Message::UpkeepDone | Message::RescuesDone => {}
         }
     }
 
@@ -365,13 +339,8 @@ impl Leader {
         while self.work.try_join_next().is_some() {}
         self.stop_operations();
         self.tend_recoveries();
-        self.tend_orders();
-        self.tend_rescues();
         self.tend_operations();
         self.tend_witnesses();
-        self.tend_upkeep();
-        self.tend_sites();
-        self.tend_level();
     }
 
     /// Commits something off the critical path; a failure is logged and forgotten: what matters is tried again.

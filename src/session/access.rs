@@ -15,7 +15,7 @@ use super::{
     rows::{literal, spelling},
 };
 use crate::model::{
-    access::{Access, Follows, Login, Mover},
+    access::{Access, CONFIGURED_READ_ONLY, Follows, Login, Mover, PERSISTED},
     address::Address,
     grants::Grants,
     replication_tls::TlsOptions,
@@ -31,7 +31,8 @@ const PATH_MAX: usize = 1_024;
 /// Settings that a check looks at. `SHOW` gives no error for those that a server does not have.
 const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('require_secure_transport','replica_net_timeout',\
     'slave_net_timeout','skip_replica_start','skip_slave_start','sync_relay_log','relay_log_recovery','max_connections',\
-    'rpl_semi_sync_source_timeout','rpl_semi_sync_master_timeout','event_scheduler','performance_schema','transaction_read_only','gtid_strict_mode')";
+    'rpl_semi_sync_source_timeout','rpl_semi_sync_master_timeout','event_scheduler','performance_schema','transaction_read_only','gtid_strict_mode',\
+    'persisted_globals_load')";
 
 /// Looks at one server as `account`, and logs in as `replication` where that is given.
 pub async fn look(
@@ -51,7 +52,8 @@ pub async fn look(
     let asked = SystemTime::now();
     let sets = session.run(&format!("{WHO}; {SETTINGS}"), left()).await?;
     let who = sets.first().and_then(ResultSet::first);
-    let settings: Vec<(String, String)> = sets.get(1).map(settings).unwrap_or_default();
+    let mut settings: Vec<(String, String)> = sets.get(1).map(settings).unwrap_or_default();
+    settings.extend(boot_settings(&mut session, left()).await?);
     let access = Access {
         flavor: session.flavor(),
         version: session.version().clone(),
@@ -114,6 +116,28 @@ const WHO: &str = "SELECT CURRENT_USER() AS account, UNIX_TIMESTAMP(NOW(6)) AS n
 fn settings(set: &ResultSet) -> Vec<(String, String)> {
     let read = |row: Row<'_>| Some((spelling(row.get("variable_name")?), row.words("value", TEXT_MAX)));
     set.rows().filter_map(read).collect()
+}
+
+/// Reads what the server can tell about the settings that it starts with.
+async fn boot_settings(
+    session: &mut Session,
+    within: Duration,
+) -> Result<Vec<(String, String)>, SessionError> {
+    let sql = match session.flavor() {
+        Flavor::MySql => format!(
+            "SELECT CONCAT('{PERSISTED}',VARIABLE_NAME) AS variable_name, VARIABLE_VALUE AS value FROM \
+             performance_schema.persisted_variables WHERE VARIABLE_NAME LIKE '%read_only' OR VARIABLE_NAME LIKE 'rpl_semi_sync%'"
+        ),
+        Flavor::MariaDb => format!(
+            "SELECT '{CONFIGURED_READ_ONLY}' AS variable_name, GLOBAL_VALUE AS value FROM information_schema.SYSTEM_VARIABLES \
+             WHERE VARIABLE_NAME='READ_ONLY' AND GLOBAL_VALUE_ORIGIN IN ('CONFIG','COMMAND-LINE')"
+        ),
+    };
+    match session.run(&sql, within).await {
+        Ok(sets) => Ok(sets.first().map(settings).unwrap_or_default()),
+        Err(error) if error.keeps_session() => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
 }
 
 /// The server read its clock after `asked`: it may be ahead by what the way took.

@@ -118,7 +118,7 @@ fn is_replica(
     max_lag: Option<u64>,
 ) -> Answer {
     let Some(seen) = seen else { return no("not seen yet") };
-    let age_max_ms = state.policy.replica_probe_interval_ms.saturating_mul(INTERVALS);
+    let age_max_ms = state.policy_of(&cluster.id).replica_probe_interval_ms.saturating_mul(INTERVALS);
     match (&seen.replicates, seen.lag_s) {
         _ if cluster.primary.as_ref() == Some(&member.server) => no("the primary"),
         _ if member.state != MemberState::Normal => no("set aside; `quorate topology` says why"),

@@ -139,8 +139,8 @@ async fn of_clusters(text: &mut Text, node: &dyn Backend) {
             of_problems(text, name, &problems);
             probes_late_ms = live.iter().fold(probes_late_ms, |most, (server, live)| {
                 let interval = match cluster.primary.as_ref() == Some(server) {
-                    true => state.policy.primary_probe_interval_ms,
-                    false => state.policy.replica_probe_interval_ms,
+                    true => state.policy_of(id).primary_probe_interval_ms,
+                    false => state.policy_of(id).replica_probe_interval_ms,
                 };
                 let age = live.last_attempt.as_ref().map_or(0, |(_, age)| *age);
                 most.max(age.saturating_sub(interval))

@@ -80,7 +80,8 @@ fn durability_mode(durability: &Durability) -> &'static str {
     }
 }
 
-fn durability(durability: &Durability, addresses: &Addresses) -> pb::Durability {
+fn durability(cluster: &Cluster, addresses: &Addresses) -> pb::Durability {
+    let durability = &cluster.durability;
     let mode = durability_mode(durability).to_owned();
     match durability {
         Durability::Async => pb::Durability { mode, ..Default::default() },
@@ -89,6 +90,10 @@ fn durability(durability: &Durability, addresses: &Addresses) -> pb::Durability 
             acks: *acks,
             ackers: ackers.iter().map(|server| addresses.name(server)).collect(),
             why: String::new(),
+            may_start_writable: cluster
+                .may_start_writable()
+                .map(|member| member.address.to_string())
+                .collect(),
         },
         Durability::Unprotected { why } => pb::Durability { mode, why: why.clone(), ..Default::default() },
     }
@@ -147,7 +152,7 @@ pub fn whole(
         primary_server: cluster.primary.as_ref().map(|p| p.0.clone()).unwrap_or_default(),
         primary_epoch: cluster.epoch,
         generation: cluster.generation,
-        durability: Some(durability(&cluster.durability, &addresses)),
+        durability: Some(durability(cluster, &addresses)),
         members: view.all(),
         problems: problems.iter().map(|p| problem(cluster, p)).collect(),
         blocks: standing_blocks(state, cluster),
@@ -268,7 +273,7 @@ impl MemberView<'_> {
     }
 
     fn status(&self, live: Option<&pb::Live>) -> &'static str {
-        let lag_max = self.state.map_or(u64::MAX, |s| s.policy.lag_s);
+        let lag_max = self.state.map_or(u64::MAX, |s| s.policy_of(&self.cluster.id).lag_s);
         match live {
             None => "unchecked",
             Some(live) if !live.fresh => "invalid",
@@ -290,7 +295,7 @@ impl MemberView<'_> {
         let primary = self.cluster.primary.as_ref();
         let is_primary = primary == Some(&member.server);
         let default_policy = Policy::default();
-        let policy = self.state.map_or(&default_policy, |s| &s.policy);
+        let policy = self.state.map_or(&default_policy, |s| s.policy_of(&self.cluster.id));
         let interval =
             if is_primary { policy.primary_probe_interval_ms } else { policy.replica_probe_interval_ms };
         let fresh = answers && age_ms <= interval.saturating_mul(3);

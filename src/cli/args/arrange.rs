@@ -150,7 +150,7 @@ pub enum ArrangeVerb {
     },
     /// Let commits of a cluster wait until replicas have received them, or not.
     #[command(
-        after_help = "Examples:\n  quorate semi-sync on orders --acks 2\n  quorate semi-sync off orders"
+        after_help = "`on` enables the replica side on every direct replica, which restarts its IO thread, and then the source side on the primary. It raises the timeout to its maximum (49 days), makes commits wait even while no replica is connected, and sets the wait point to AFTER_SYNC. Quorate restores these settings after restarts and failovers. On MySQL it also persists them, with read_only and super_read_only, for the next start of every member, if its account has PERSIST_RO_VARIABLES_ADMIN.\n\nExamples:\n  quorate semi-sync on orders --acks 2\n  quorate semi-sync off orders"
     )]
     SemiSync {
         /// On or off.
@@ -275,6 +275,9 @@ pub struct WorkArgs {
     /// Show what would be moved; change nothing.
     #[arg(long)]
     pub dry_run: bool,
+    /// Check to waive for the switchover, if the primary is among the servers.
+    #[arg(long, value_enum, value_name = "RULE")]
+    pub waive: Vec<super::SwitchoverWaive>,
 }
 
 /// How it is done.

@@ -14,10 +14,13 @@ pub enum PolicyVerb {
         /// Only what differs from the defaults.
         #[arg(long)]
         changed: bool,
+        /// Show the values in force for this cluster, and which of them it overrides.
+        #[arg(long, value_name = "CLUSTER")]
+        cluster: Option<String>,
     },
     /// Change keys.
     #[command(
-        after_help = "Values are JSON or plain words; keys that end in _ms or _s also take 30s, 5m, 1h.\nExamples:\n  quorate policy set block_for_ms=1h silence_ms=1500\n  quorate policy set drain_policy=next_candidate --dry-run"
+        after_help = "Values are JSON or plain words; keys that end in _ms or _s also take 30s, 5m, 1h.\nExamples:\n  quorate policy set block_for_ms=1h silence_ms=1500\n  quorate policy set drain_policy=next_candidate --dry-run\n  quorate policy set --cluster orders allow_known_loss=false"
     )]
     Set {
         /// KEY=VALUE.
@@ -29,6 +32,24 @@ pub enum PolicyVerb {
         /// Only check.
         #[arg(long)]
         dry_run: bool,
+        /// Override the keys for this cluster only.
+        #[arg(long, value_name = "CLUSTER")]
+        cluster: Option<String>,
+    },
+    /// Reset keys to their defaults, or remove a cluster's overrides.
+    #[command(
+        after_help = "Examples:\n  quorate policy unset silence_ms\n  quorate policy unset --cluster orders allow_known_loss"
+    )]
+    Unset {
+        /// Keys to reset.
+        #[arg(required = true)]
+        keys: Vec<String>,
+        /// Check the change without making it.
+        #[arg(long)]
+        dry_run: bool,
+        /// Let this cluster follow the group's policy again.
+        #[arg(long, value_name = "CLUSTER")]
+        cluster: Option<String>,
     },
 }
 

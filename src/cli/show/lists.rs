@@ -111,8 +111,8 @@ pub fn discovered(d: &pb::DiscoverResponse, dry_run: bool, paint: Paint) -> Stri
 /// The policy, key by key; what differs from the default says so.
 pub fn policy(document: &pb::PolicyDocument, verb: &PolicyVerb, paint: Paint) -> String {
     let (keys, only_changed): (&[String], bool) = match verb {
-        PolicyVerb::Get { keys, changed } => (keys, *changed),
-        PolicyVerb::Set { .. } => (&[], true),
+        PolicyVerb::Get { keys, changed, .. } => (keys, *changed),
+        PolicyVerb::Set { .. } | PolicyVerb::Unset { .. } => (&[], true),
     };
     let mut rows = Vec::new();
     for setting in &document.settings {
@@ -125,6 +125,28 @@ pub fn policy(document: &pb::PolicyDocument, verb: &PolicyVerb, paint: Paint) ->
         rows.push(vec![setting.key.clone(), setting.value.clone(), note]);
     }
     format!("policy version {}\n{}", document.version, table(&["KEY", "VALUE", ""], &rows))
+}
+
+/// Formats the policy of one cluster and marks its overrides.
+pub fn cluster_policy(document: &pb::ClusterPolicyDocument, paint: Paint) -> String {
+    let policy = document.policy.clone().unwrap_or_default();
+    let row = |setting: pb::Setting| {
+        let note = match document.group_values.iter().find(|group| group.key == setting.key) {
+            Some(group) => paint.warn(&format!("override; the group has {}", group.value)),
+            None if setting.value != setting.default_value => {
+                format!("from the group; default {}", setting.default_value)
+            }
+            None => String::new(),
+        };
+        vec![setting.key, setting.value, note]
+    };
+    let rows: Vec<Vec<String>> = policy.settings.into_iter().map(row).collect();
+    format!(
+        "policy version {}, cluster {}\n{}",
+        policy.version,
+        document.cluster,
+        table(&["KEY", "VALUE", ""], &rows)
+    )
 }
 
 /// Failures that were only observed.

@@ -39,6 +39,12 @@ pub fn cluster(cluster: &pb::Cluster, paint: Paint) -> String {
 fn head(cluster: &pb::Cluster, paint: Paint) -> String {
     let durability = cluster.durability.clone().unwrap_or_default();
     let durable = match durability.mode.as_str() {
+        "semi_sync" if !durability.may_start_writable.is_empty() => format!(
+            "semi-sync, {} of {} acknowledge, {}",
+            durability.acks,
+            durability.ackers.len(),
+            paint.warn("conditionally protected")
+        ),
         "semi_sync" => format!("semi-sync, {} of {} acknowledge", durability.acks, durability.ackers.len()),
         "unprotected" => paint.warn(&format!("unprotected: {}", durability.why)),
         _ => "asynchronous".to_owned(),

@@ -125,33 +125,92 @@ async fn settings(session: &mut Session, out: &Printer) -> Result<(), CliError> 
 }
 
 async fn policy_verb(session: &mut Session, out: &Printer, verb: PolicyVerb) -> Result<(), CliError> {
+    let (PolicyVerb::Get { cluster, .. }
+    | PolicyVerb::Set { cluster, .. }
+    | PolicyVerb::Unset { cluster, .. }) = &verb;
+    if let Some(cluster) = cluster {
+        return cluster_policy_verb(session, out, cluster.clone(), &verb).await;
+    }
+    let get = pb::GetPolicyRequest { stale: session.stale };
+    let set = |session: &Session, version, settings, validate_only| pb::SetPolicyRequest {
+        version,
+        settings,
+        request_id: session.request_id.clone(),
+        validate_only,
+        by: session.by.clone(),
+    };
     let document = match &verb {
-        PolicyVerb::Get { keys, changed } => {
-            let mut document =
-                ask!(session, policy, get_policy, pb::GetPolicyRequest { stale: session.stale })?;
-            let unknown = keys.iter().find(|key| !document.settings.iter().any(|s| &s.key == *key));
-            if let Some(key) = unknown {
-                return Err(unknown_key(key, &document));
-            }
-            document.settings.retain(|setting| {
-                (keys.is_empty() || keys.contains(&setting.key))
-                    && (!changed || setting.value != setting.default_value)
-            });
+        PolicyVerb::Get { keys, changed, .. } => {
+            let mut document = ask!(session, policy, get_policy, get)?;
+            select(&mut document, keys, |setting| !changed || setting.value != setting.default_value)?;
             document
         }
-        PolicyVerb::Set { settings, if_version, dry_run } => {
+        PolicyVerb::Set { settings, if_version, dry_run, .. } => {
             let settings = settings.iter().map(|text| setting(text)).collect::<Result<_, _>>()?;
-            let request = pb::SetPolicyRequest {
-                version: *if_version,
-                settings,
-                request_id: session.request_id.clone(),
-                validate_only: *dry_run,
-                by: session.by.clone(),
-            };
+            let request = set(session, *if_version, settings, *dry_run);
+            ask!(session, policy, set_policy, request)?
+        }
+        PolicyVerb::Unset { keys, dry_run, .. } => {
+            let mut current = ask!(session, policy, get_policy, get)?;
+            select(&mut current, keys, |_| true)?;
+            let reset =
+                |setting: pb::Setting| pb::Setting { value: setting.default_value.clone(), ..setting };
+            let request = set(session, 0, current.settings.into_iter().map(reset).collect(), *dry_run);
             ask!(session, policy, set_policy, request)?
         }
     };
     out.print(|| json::policy(&document), |paint| show::lists::policy(&document, &verb, paint))
+}
+
+async fn cluster_policy_verb(
+    session: &mut Session,
+    out: &Printer,
+    cluster: String,
+    verb: &PolicyVerb,
+) -> Result<(), CliError> {
+    let (request_id, by) = (session.request_id.clone(), session.by.clone());
+    let mut request =
+        pb::SetClusterPolicyRequest { cluster: cluster.clone(), request_id, by, ..Default::default() };
+    let mut document = match verb {
+        PolicyVerb::Get { .. } => ask!(
+            session,
+            policy,
+            get_cluster_policy,
+            pb::GetClusterPolicyRequest { cluster, stale: session.stale }
+        )?,
+        PolicyVerb::Set { settings, if_version, dry_run, .. } => {
+            request.settings = settings.iter().map(|text| setting(text)).collect::<Result<_, _>>()?;
+            (request.version, request.validate_only) = (*if_version, *dry_run);
+            ask!(session, policy, set_cluster_policy, request)?
+        }
+        PolicyVerb::Unset { keys, dry_run, .. } => {
+            (request.unset, request.validate_only) = (keys.clone(), *dry_run);
+            ask!(session, policy, set_cluster_policy, request)?
+        }
+    };
+    let (keys, only_changed) = match verb {
+        PolicyVerb::Get { keys, changed, .. } => (keys.as_slice(), *changed),
+        PolicyVerb::Set { .. } | PolicyVerb::Unset { .. } => (&[][..], true),
+    };
+    let is_overridden =
+        |setting: &pb::Setting| document.group_values.iter().any(|group| group.key == setting.key);
+    select(document.policy.get_or_insert_default(), keys, |setting| {
+        !only_changed || setting.value != setting.default_value || is_overridden(setting)
+    })?;
+    out.print(|| json::cluster_policy(&document), |paint| show::lists::cluster_policy(&document, paint))
+}
+
+/// Keeps the settings that are named in `keys` (all, if it is empty) and that `keep` accepts. An unknown key is an error.
+fn select(
+    document: &mut pb::PolicyDocument,
+    keys: &[String],
+    keep: impl Fn(&pb::Setting) -> bool,
+) -> Result<(), CliError> {
+    if let Some(key) = keys.iter().find(|key| !document.settings.iter().any(|s| &s.key == *key)) {
+        return Err(unknown_key(key, document));
+    }
+    document.settings.retain(|setting| (keys.is_empty() || keys.contains(&setting.key)) && keep(setting));
+    Ok(())
 }
 
 /// As the node says it of a key that is to be set.

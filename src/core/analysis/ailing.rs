@@ -41,7 +41,7 @@ pub fn seen(view: &View<'_>) -> Ailing {
         let rows = members::rows().filter(|row| OF_PRIMARY.contains(&row.code) && (row.applies)(&server));
         ailing.extend(rows.map(|row| of_primary(row.code)));
     }
-    if opens(view.policy) && !facts.writable() {
+    if (opens(view.policy) || view.policy.reopen_restarted_primary) && !facts.writable() {
         ailing.insert(of_primary(Code::ReadOnlyPrimary));
     }
     ailing
@@ -52,16 +52,19 @@ fn away<'a>(view: &'a View<'_>) -> impl Iterator<Item = ServerId> + 'a {
     let placed = move |member: &&Member| member.datacenter.is_some() || view.policy.knows_datacenters();
     let is_away = move |member: &&Member| {
         let last = view.observations.get(&member.server).and_then(|seen| seen.last_attempt.as_ref());
-        last.is_some_and(|(_, end)| {
-            matches!(
-                end,
-                AttemptEnd::Refused
-                    | AttemptEnd::ShuttingDown
-                    | AttemptEnd::Silent { .. }
-                    | AttemptEnd::Closed
-                    | AttemptEnd::Failed { .. }
-            )
-        })
+        last.is_some_and(|(_, end)| is_unreachable(end))
     };
     view.cluster.members.values().filter(placed).filter(is_away).map(|member| member.server.clone())
+}
+
+/// Returns whether a probe that ended like this did not reach the server.
+pub fn is_unreachable(end: &AttemptEnd) -> bool {
+    matches!(
+        end,
+        AttemptEnd::Refused
+            | AttemptEnd::ShuttingDown
+            | AttemptEnd::Silent { .. }
+            | AttemptEnd::Closed
+            | AttemptEnd::Failed { .. }
+    )
 }

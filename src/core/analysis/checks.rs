@@ -3,13 +3,14 @@
 
 pub mod grants;
 mod replication;
+mod restarts;
 mod settings;
 
 use std::fmt;
 
 use crate::{
-    core::analysis::members::server::Server,
-    model::{access::Access, server::Flavor},
+    core::{analysis::members::server::Server, structure::MemberState},
+    model::{access::Access, facts::ServerFacts, server::Flavor},
 };
 
 /// One thing that is not as a failover needs it.
@@ -92,14 +93,21 @@ impl Check {
         let found = match self {
             Self::Grants => server
                 .access
-                .map(|access| [grants::missing(access), grants::for_events(access)].concat())
+                .map(|access| {
+                    [
+                        grants::missing(access),
+                        grants::for_events(access),
+                        grants::for_events_of_primary(server),
+                    ]
+                    .concat()
+                })
                 .unwrap_or_default(),
             Self::ReplicationAccount => server.access.map(replication::account).unwrap_or_default(),
             Self::ReplicationTls => replication::tls(server),
             Self::Movers => replication::movers(server),
             Self::Heartbeat => settings::heartbeat(server),
             Self::Timeouts => settings::timeouts(server),
-            Self::Durability => settings::durability(server),
+            Self::Durability => [settings::durability(server), restarts::starts_writable(server)].concat(),
             Self::Filters => settings::filters(server),
             Self::Logging => settings::logging(server),
             Self::Clocks => settings::clock(server),
@@ -131,6 +139,22 @@ pub fn would_fail(access: &Access, becomes_primary: bool) -> Vec<String> {
     };
     let found = grants::missing(access).into_iter().chain(followers).chain(events);
     found.map(|(what, mend)| format!("{what}: {mend}")).collect()
+}
+
+/// Finds a replica that cannot be promoted until an operator has confirmed it. `lost` returns what it held before and lacks now.
+pub fn unconfirmed(server: &Server<'_>, lost: impl Fn(&ServerFacts) -> Option<String>) -> Option<Finding> {
+    let facts = server.facts.filter(|_| !server.is_primary)?;
+    let why = match &server.member.state {
+        MemberState::Changed { what } => format!("its identity changed ({what})"),
+        MemberState::Quarantined { why, .. } => format!("it is quarantined ({why})"),
+        _ if facts.executed != facts.in_hand() => return None,
+        _ => format!("it held {} before and does not now", lost(facts)?),
+    };
+    let mend = format!(
+        "restore it from a backup if its data is in doubt, then run `quorate confirm {}`",
+        server.member.address
+    );
+    Some(Finding { check: Check::Logging, what: format!("it cannot be promoted: {why}"), mend })
 }
 
 /// All that is found on a server.

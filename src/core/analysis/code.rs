@@ -86,6 +86,14 @@ codes! {
     PrimaryWithTooManyAckers,
     /// The semi-sync source is switched on and not in effect.
     SemiSyncFellBack,
+    /// The primary's semi-sync settings differ from the desired state.
+    PrimarySemiSyncDrift,
+    /// A replica's semi-sync setting differs from the desired state.
+    ReplicaSemiSyncDrift,
+    /// A replica has the source side of semi-sync enabled, so its applier waits for acknowledgements.
+    ReplicaWaitsForAcks,
+    /// The primary counts more semi-sync replicas than are known.
+    UnknownSemiSyncReplica,
 
     // ---- Whether it is set aside: `members::aside`.
     /// What it holds does not fit the cluster.
@@ -136,6 +144,8 @@ codes! {
     ErrantReplica,
     /// The last change of the primary left a replica behind.
     LeftBehindReplica,
+    /// The primary does not replicate from its co-primary.
+    BrokenPair,
 
     // ---- Who it is: `members::identity`.
     /// Another server answers at a replica's address.

@@ -49,6 +49,7 @@ pub fn why(code: Code) -> Option<&'static str> {
         LaggingReplica => "it is at work already",
         MemberOfServerGroup => "its own group repairs it",
         FailingSink => "it is told again and again",
+        Code::UnknownSemiSyncReplica => "Quorate cannot read it",
         Code::StalledReplica => "the cause is on its host",
         Code::ScheduledEventsUnknown => "running the wrong event changes data",
         _ => return None,

@@ -25,6 +25,8 @@ pub enum Warrant {
     Primary(ClusterId, ServerId),
     /// The care of a cluster, on this member, which no standing order is about.
     Member(ClusterId, ServerId),
+    /// The desired state of a cluster, on this member, as long as it is not the primary.
+    Replica(ClusterId, ServerId),
 }
 
 impl Warrant {
@@ -52,6 +54,7 @@ impl Warrant {
             }),
             Self::Primary(cluster, server) => leads(at_rest(cluster), server),
             Self::Member(cluster, server) => at_rest(cluster).is_some() && state.order_of(server).is_none(),
+            Self::Replica(cluster, server) => at_rest(cluster).is_some() && !leads(at_rest(cluster), server),
         }
     }
 
@@ -63,7 +66,7 @@ impl Warrant {
             | Self::Rejoin(id, _)
             | Self::Witness(_, id)
             | Self::Promoted(id) => Some(*id),
-            Self::Primary(..) | Self::Member(..) => None,
+            Self::Primary(..) | Self::Member(..) | Self::Replica(..) => None,
         }
     }
 
@@ -87,7 +90,9 @@ impl fmt::Display for Warrant {
             Self::Fence(id) | Self::Rejoin(id, _) => write!(f, "order {id}"),
             Self::Witness(_, id) => write!(f, "witness {id}"),
             Self::Promoted(id) => write!(f, "sequel of recovery {id}"),
-            Self::Primary(cluster, _) | Self::Member(cluster, _) => write!(f, "care of {cluster}"),
+            Self::Primary(cluster, _) | Self::Member(cluster, _) | Self::Replica(cluster, _) => {
+                write!(f, "care of {cluster}")
+            }
         }
     }
 }

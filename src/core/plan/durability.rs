@@ -5,18 +5,15 @@ use std::{
     sync::Arc,
 };
 
+pub use crate::core::structure::desired::FOREVER_MS;
 use crate::{
     core::structure::{Durability, Member},
     mistake::{Mistake, planted},
     model::{
-        facts::{Receiver, ServerFacts},
+        facts::{Receiver, SemiSync, ServerFacts},
         server::ServerId,
     },
 };
-
-/// A time-out from which on a source never gives up waiting in practice: 4 000 000 s. MySQL's maximum is 4294967295 ms
-/// (about 50 days, manual 19.4.10.3); MariaDB's is larger.
-pub const FOREVER_MS: u64 = 4_000_000_000;
 
 /// Durability as it is observed of a cluster with this primary and these members. `facts` of all of them that were read
 /// lately; nothing is concluded about the others.
@@ -28,58 +25,74 @@ pub fn observed<'a>(
     let semi = &facts.get(primary)?.semi_sync;
     let members: Vec<&Member> = members.into_iter().filter(|m| m.source.as_ref() == Some(primary)).collect();
     let replicas: Vec<&ServerId> = members.iter().map(|m| &m.server).collect();
-    let acknowledges = |s: &ServerId| facts.get(s).is_some_and(|f| f.semi_sync.replica_enabled == Some(true));
-    // In an order of their own: who lists the members, a discovery or the state, makes no difference.
-    let ackers: BTreeSet<&ServerId> =
-        replicas.iter().copied().filter(|server| acknowledges(server)).collect();
+    let acknowledges = |server: &&ServerId| facts.get(*server).is_some_and(|facts| has_replica_side(facts));
+    // Sorted, so that the order in which the caller lists the members makes no difference.
+    let ackers: BTreeSet<&ServerId> = replicas.iter().copied().filter(acknowledges).collect();
     let ackers: Vec<ServerId> = ackers.into_iter().cloned().collect();
     if semi.source_enabled != Some(true) {
-        // Promoted with too few ackers, or switched off by hand: whoever set it up does not expect that.
-        return Some(match ackers.len() {
-            0 => Durability::Async,
-            n => Durability::Unprotected {
-                why: format!("semi-sync is off on the primary, though {n} of its replicas would acknowledge"),
-            },
-        });
+        return Some(without_source_side(ackers.len()));
     }
     if !replicas.iter().all(|server| facts.contains_key(*server)) {
         return None;
     }
     let acks = semi.source_wait_for.unwrap_or(1);
-    let unprotected = |why: String| Some(Durability::Unprotected { why });
+    let unknown = (semi.source_clients.unwrap_or(0) as usize).saturating_sub(ackers.len());
+    let relay = members.iter().copied().find(|member| member.is_binlog_server() && unknown > 0);
+    let why = weakness(semi)
+        .or_else(|| (ackers.len() < acks as usize).then(|| too_few(acks, ackers.len())))
+        .or_else(|| relay.map(binlog_server_may_acknowledge));
+    Some(why.map_or(Durability::SemiSync { acks, ackers }, |why| Durability::Unprotected { why }))
+}
+
+/// Returns whether a replica may acknowledge. Switching the replica side off takes effect only when its receiver reconnects.
+pub fn has_replica_side(facts: &ServerFacts) -> bool {
+    let is_receiving = facts.channels.iter().any(|channel| channel.receiver == Receiver::Running);
+    facts.semi_sync.replica_enabled == Some(true)
+        || is_receiving && facts.semi_sync.replica_status == Some(true)
+}
+
+/// Returns the durability of a cluster whose primary has the source side off, and that has this many semi-sync replicas.
+pub fn without_source_side(ackers: usize) -> Durability {
+    match ackers {
+        0 => Durability::Async,
+        n => Durability::Unprotected {
+            why: format!("semi-sync is off on the primary, though {n} of its replicas would acknowledge"),
+        },
+    }
+}
+
+/// Returns why a primary with these settings may report a commit that no replica has; `None` if it never does.
+pub fn weakness(semi: &SemiSync) -> Option<String> {
+    if semi.source_enabled != Some(true) {
+        return Some("semi-sync is off on the primary".into());
+    }
     if semi.source_status != Some(true) {
-        return unprotected("the semi-sync source has fallen back to asynchronous".into());
+        return Some("the semi-sync source has fallen back to asynchronous".into());
     }
     match semi.source_timeout_ms {
         Some(ms) if ms >= FOREVER_MS || planted(Mistake::SemiSyncTimeoutIgnored) => {}
         Some(ms) => {
-            return unprotected(format!(
+            return Some(format!(
                 "the semi-sync time-out is {ms} ms: the source gives up waiting and acknowledges; set it to its maximum"
             ));
         }
-        None => return unprotected("the semi-sync time-out is not known".into()),
+        None => return Some("the semi-sync time-out is not known".into()),
     }
-    if semi.source_wait_no_replica == Some(false) {
-        return unprotected(
-            "wait_no_replica is off: with no acker connected the source acknowledges at once".into(),
-        );
-    }
-    if ackers.len() < acks as usize {
-        return unprotected(format!(
-            "a commit waits for {acks} acknowledgements and {} ackers are there",
-            ackers.len()
-        ));
-    }
-    // Later releases of it can, and do not say so.
-    if let Some(relay) = members.iter().find(|m| m.is_binlog_server())
-        && semi.source_clients.is_some_and(|clients| clients as usize > ackers.len())
-    {
-        return unprotected(format!(
-            "more acknowledge than are known to, perhaps binlog server {}: switch its rpl_semi_sync_slave_enabled off",
-            relay.address
-        ));
-    }
-    Some(Durability::SemiSync { acks, ackers })
+    (semi.source_wait_no_replica == Some(false))
+        .then(|| "wait_no_replica is off: with no acker connected the source acknowledges at once".into())
+}
+
+/// Says that a commit waits for more acknowledgements than there are ackers.
+pub fn too_few(acks: u32, ackers: usize) -> String {
+    format!("a commit waits for {acks} acknowledgements and {ackers} ackers are there")
+}
+
+/// Says that an unknown acker may be this binlog server. Later releases of MaxScale can acknowledge, and do not show it.
+pub fn binlog_server_may_acknowledge(relay: &Member) -> String {
+    format!(
+        "more acknowledge than are known to, perhaps binlog server {}: switch its rpl_semi_sync_slave_enabled off",
+        relay.address
+    )
 }
 
 /// Who is on record as an acker and would not be by what is observed now. What they acknowledged before may be nowhere else: they
@@ -98,7 +111,7 @@ pub fn acknowledges(facts: &ServerFacts, primary: &Member) -> bool {
     let receives = facts
         .channel_from(&primary.identity, &primary.address, "")
         .is_some_and(|channel| channel.receiver != Receiver::Stopped);
-    receives && facts.semi_sync.replica_enabled != Some(false)
+    receives && (facts.semi_sync.replica_enabled != Some(false) || has_replica_side(facts))
 }
 
 /// Whether these hold all that the primary had executed when it was read, before them.

@@ -1,18 +1,18 @@
 //! What is done by itself about servers that live and are not as they should be: the jobs, and the wish in words. Nothing where it is
 //! better left to people.
 
-use super::arrange::{Fleet, fleet::Seat};
+use super::arrange::{
+    Fleet,
+    acks::enough::{Connected, acknowledge, is_dependable},
+};
 use crate::{
     core::{
         analysis::{Code, ailing},
         replicated::{Deed, Job, Operation, State},
         step::Chore,
-        structure::{Member, MemberState},
+        structure::Member,
     },
-    model::{
-        facts::{Receiver, ServerFacts},
-        policy::{Ackers, PromotionRule},
-    },
+    model::{facts::ServerFacts, policy::Ackers},
 };
 
 /// The jobs, side by side, and what they are for.
@@ -22,13 +22,13 @@ pub fn plan(state: &State, fleet: &Fleet<'_>, code: Code) -> Option<(Vec<Job>, S
     let (jobs, wish) = match code {
         Code::LockedSemiSyncPrimary | Code::PrimaryWithTooFewAckers => {
             let wish = format!("commits on {name} lack acknowledgements: let further replicas give them");
-            (more_ackers(state, fleet, primary, facts), wish)
+            (more_ackers(state, fleet, facts), wish)
         }
         Code::PrimaryWithTooManyAckers => {
             let wish = format!(
                 "commits on {name} wait for fewer acknowledgements than are given: no more than those"
             );
-            (fewer_ackers(state, fleet, primary, facts), wish)
+            (fewer_ackers(state, fleet, facts), wish)
         }
         Code::ReadOnlyPrimary => {
             let wish = format!("{name} refuses writes, and nobody asked it to: open it");
@@ -39,46 +39,30 @@ pub fn plan(state: &State, fleet: &Fleet<'_>, code: Code) -> Option<(Vec<Job>, S
     (!jobs.is_empty()).then_some((jobs, wish))
 }
 
-/// Direct replicas that receive and acknowledge, or do not though they could; the preferred first.
-fn replicas<'a, 'b>(
-    state: &State,
-    fleet: &'b Fleet<'a>,
-    primary: &'b Member,
-    acknowledge: bool,
-) -> Vec<&'b Seat<'a>> {
-    let fits = |seat: &&Seat<'_>| {
-        seat.member.state == MemberState::Normal
-            && seat.member.channels <= 1
-            && seat.facts.is_some_and(|facts| facts.semi_sync.replica_enabled == Some(acknowledge))
-            && seat.receives().is_some_and(|channel| channel.receiver == Receiver::Running)
-    };
-    let mut found: Vec<&Seat<'_>> = fleet.replicas_of(&primary.server).filter(fits).collect();
-    found.sort_by_key(|seat| (state.rule_of(&seat.member.server), seat.member.address.clone()));
-    found
-}
-
-fn acknowledging(seat: &Seat<'_>, on: bool) -> Job {
-    let chore = Chore::Acknowledge { channel: seat.member.channel.clone(), on };
-    Job { server: seat.member.server.clone(), deed: Deed::Tend { chore, back: None } }
-}
-
-/// Who may never be promoted would hold commits that no failover could save.
-fn more_ackers(state: &State, fleet: &Fleet<'_>, primary: &Member, facts: &ServerFacts) -> Vec<Job> {
+/// Returns the jobs that switch on as many replicas as are missing. The primary keeps counting a frozen acker, so the
+/// replicas' own answers are counted as well.
+fn more_ackers(state: &State, fleet: &Fleet<'_>, facts: &ServerFacts) -> Vec<Job> {
     let semi = &facts.semi_sync;
     let (Some(acks), Some(clients)) = (semi.source_wait_for, semi.source_clients) else { return Vec::new() };
-    let others = replicas(state, fleet, primary, false).into_iter();
-    let others = others.filter(|seat| state.rule_of(&seat.member.server) != PromotionRule::MustNot);
-    others.take(acks.saturating_sub(clients) as usize).map(|seat| acknowledging(seat, true)).collect()
+    let Connected { acknowledging, silent } = Connected::of(state, fleet);
+    let missing = (acks as usize).saturating_sub(acknowledging.len().min(clients as usize));
+    let spare = silent.into_iter().filter(|seat| seat.member.channels <= 1);
+    spare.take(missing).map(|seat| acknowledge(seat, true)).collect()
 }
 
-/// The least preferred go.
-fn fewer_ackers(state: &State, fleet: &Fleet<'_>, primary: &Member, facts: &ServerFacts) -> Vec<Job> {
-    let semi = &facts.semi_sync;
-    let (Some(acks), Ackers::Exact) = (semi.source_wait_for, state.policy.semi_sync_ackers) else {
-        return Vec::new();
-    };
-    let all = replicas(state, fleet, primary, true);
-    all.into_iter().skip(acks as usize).map(|seat| acknowledging(seat, false)).collect()
+/// Returns the jobs that switch the least preferred ackers off.
+fn fewer_ackers(state: &State, fleet: &Fleet<'_>, facts: &ServerFacts) -> Vec<Job> {
+    let policy = state.policy_of(&fleet.cluster.id).semi_sync_ackers;
+    let (Some(acks), Ackers::Exact) = (facts.semi_sync.source_wait_for, policy) else { return Vec::new() };
+    let all = Connected::of(state, fleet).acknowledging;
+    let Some((kept, surplus)) = all.split_at_checked(acks as usize) else { return Vec::new() };
+    // An operation that has just switched an acker on may be about to take another away.
+    let is_safe = kept.iter().all(|seat| is_dependable(state, fleet, seat)) && fleet.in_work.is_empty();
+    surplus
+        .iter()
+        .filter(|seat| is_safe && seat.member.channels <= 1)
+        .map(|seat| acknowledge(seat, false))
+        .collect()
 }
 
 /// Not where a person closed it, others take writes or hold what it lost of its own, or somebody was not asked.
@@ -91,7 +75,7 @@ fn opened(state: &State, fleet: &Fleet<'_>, primary: &Member, facts: &ServerFact
             !other.writable() && facts.executed.contains(&of_primary)
         })
     };
-    let may = ailing::opens(&state.policy)
+    let may = ailing::opens(state.policy_of(&fleet.cluster.id))
         && state.order_of(&primary.server).is_none()
         && !was_closed_by_people(state, primary)
         && others().all(harmless);

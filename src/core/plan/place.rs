@@ -43,7 +43,7 @@ pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<B
     // One that is out of service stays where it is in a change of the primary, and is not named as left behind.
     let by_a_person =
         |replica: &Member| replica.state == MemberState::Normal && !were_left(state, server, &replica.server);
-    let left_to_people = state.policy.on_writable_replica == OnWritableReplica::Tell
+    let left_to_people = state.policy_of(&cluster.id).on_writable_replica == OnWritableReplica::Tell
         // A member of Group Replication or Galera takes writes beside others by its own rules.
         || facts.alliance.is_some()
         // Whom others follow and who follows nobody was made a primary by a person: two of them are told, and left. Nobody has
@@ -93,14 +93,11 @@ impl Beside {
 
 /// Orders for those replicas that the last change of the primary left behind, and that still follow the old one by the record.
 pub fn left_behind(state: &State) -> Vec<Change> {
-    if !state.policy.rejoin {
-        return Vec::new();
-    }
     let of_last = |cluster: &Cluster, epoch: u64| cluster.slot.is_none() && epoch + 1 == cluster.epoch;
     let mut orders = Vec::new();
     for recovery in state.recoveries.values().filter(|r| !r.left_behind.is_empty()) {
         let cluster = state.clusters.get(&recovery.cluster).filter(|c| of_last(c, recovery.epoch));
-        let Some(cluster) = cluster else { continue };
+        let Some(cluster) = cluster.filter(|cluster| state.policy_of(&cluster.id).rejoin) else { continue };
         for (server, why) in &recovery.left_behind {
             let Some(member) = cluster.members.get(server) else { continue };
             let is_ours = member.state == MemberState::Normal

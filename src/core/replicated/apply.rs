@@ -1,6 +1,8 @@
 //! `apply`: one command on the state. Total and deterministic: it reads no clock, and no command panics in any state.
 
+mod cluster_policy;
 mod decisions;
+mod desired;
 mod invariants;
 mod members;
 mod observations;
@@ -75,7 +77,8 @@ impl State {
             Change::ForgetCluster { cluster } => self.forget_cluster(context, cluster),
             Change::SetAlias { cluster, alias } => self.set_alias(context, cluster, alias),
             Change::SetDurability { cluster, durability } => {
-                let durability = self.with_operations(cluster, durability.clone());
+                let durability =
+                    self.with_operations(cluster, durability.clone()).with(self.rejoining(cluster));
                 self.set_durability(context, cluster, &durability)
             }
             Change::ConfirmMember { cluster, server } => self.confirm_member(context, cluster, server),
@@ -162,9 +165,17 @@ impl State {
             }
             Change::Tick => Ok(Done::default()),
             Change::RaiseFeatureLevel { level } => {
-                self.feature_level = self.feature_level.max(*level);
+                self.raise_feature_level(context, *level);
                 Ok(Done::default())
             }
+            Change::SetClusterPolicy { cluster, version, overrides } => {
+                self.set_cluster_policy(context, cluster, *version, overrides)
+            }
+            Change::SetDesired { cluster, before, after, why } => {
+                self.set_desired(context, cluster, (before, after), why)
+            }
+            Change::RecordStarts { cluster, starts } => self.record_starts(cluster, starts),
+            Change::RecordPrimaryRun { cluster, run } => self.record_primary_run(cluster, *run),
         }
     }
 

@@ -2,6 +2,7 @@
 //! by the feature level.
 
 mod kinds;
+mod starts;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,25 +11,26 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+pub use self::starts::{CallWitness, StartOperation, StartRecovery};
 use super::{
     audit::EventKind,
     observation::Observed,
-    operation::{Agreement, Deed, Job},
-    recovery::{Decision, Ending, Kind, Revoked, StepRecord, Waiver},
+    recovery::{Decision, Ending, StepRecord},
 };
 use crate::{
     core::{
         agreement::DatedVerdict,
-        analysis::{Class, Code, Verdict},
+        analysis::Verdict,
         refusal::Refusal,
-        step::Chore,
         structure::{
             Durability, Member,
+            desired::Desired,
             orders::{Cause, OrderStage},
+            starts::{PrimaryRun, ServerStart},
         },
     },
     model::{
-        policy::{Policy, PromotionRule},
+        policy::{Overrides, Policy, PromotionRule},
         server::{ClusterId, Flavor, ServerId},
         sinks::EventId,
         site::Site,
@@ -43,9 +45,6 @@ pub const OPERATIONS_LEVEL: u32 = 3;
 
 /// From this level on a server that is told to acknowledge is on record as an acker before it does, and pairs are made.
 pub const MENDING_LEVEL: u32 = 4;
-
-/// The feature level that brought [`Chore::RebuildWithout`] and [`Chore::RenewAccount`].
-const REBUILD_LEVEL: u32 = 6;
 
 /// The feature level that brought [`StartOperation::agreed`].
 pub const AGREEMENT_LEVEL: u32 = 7;
@@ -67,96 +66,6 @@ pub struct Command {
     pub request_id: Option<String>,
     /// What changes.
     pub change: Change,
-}
-
-/// The start of a recovery or role-changing operation: everything that allows it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct StartRecovery {
-    /// What kind.
-    pub kind: Kind,
-    /// Whose.
-    pub cluster: ClusterId,
-    /// Class and code of the agreed problem (`None` code for a switchover).
-    pub class: Class,
-    /// See `class`.
-    pub code: Option<Code>,
-    /// Primary epoch it was judged at.
-    pub epoch: u64,
-    /// Structure generation it was planned on.
-    pub generation: u64,
-    /// The primary that is to be replaced.
-    pub subject: ServerId,
-    /// The verdicts it relies on.
-    pub evidence: Vec<DatedVerdict>,
-    /// Whose receivers are stopped.
-    pub revoked: Vec<Revoked>,
-    /// Semi-sync in force: k and the ackers.
-    pub semi_sync: Option<(u32, Vec<ServerId>)>,
-    /// Rules waived by an operator.
-    pub waived: Vec<Waiver>,
-    /// Candidate wished for.
-    pub to: Option<ServerId>,
-    /// Whether writers may be killed.
-    pub kill_writers: bool,
-}
-
-/// The call of a witness: everything that allows it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct CallWitness {
-    /// Whose primary is silent.
-    pub cluster: ClusterId,
-    /// Primary epoch it was judged at.
-    pub epoch: u64,
-    /// Structure generation it was planned on.
-    pub generation: u64,
-    /// The silent primary.
-    pub subject: ServerId,
-    /// The verdicts it relies on.
-    pub evidence: Vec<DatedVerdict>,
-    /// Whose receiver is restarted.
-    pub replica: ServerId,
-    /// Who would be promoted: never the witness.
-    pub candidate: ServerId,
-}
-
-/// The start of an operation: everything that allows it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct StartOperation {
-    /// Whose servers.
-    pub cluster: ClusterId,
-    /// Primary epoch it was planned at.
-    pub epoch: u64,
-    /// What was asked for, in words.
-    pub wish: String,
-    /// Its jobs, stage by stage.
-    pub stages: Vec<Vec<Job>>,
-    /// Servers through which the others replicate: their own source may not change meanwhile.
-    pub through: BTreeSet<ServerId>,
-    /// Servers that are taken out by it.
-    pub drained: BTreeSet<ServerId>,
-    /// Each job counts for itself: what one server cannot do takes nothing back on the others.
-    #[serde(default)]
-    pub each: bool,
-    /// Why it began by itself; nothing where somebody asked.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub agreed: Vec<Agreement>,
-}
-
-impl StartOperation {
-    /// The feature level that brought the newest of its parts.
-    fn level(&self) -> u32 {
-        if !self.agreed.is_empty() {
-            return AGREEMENT_LEVEL;
-        }
-        let level = |job: &Job| match &job.deed {
-            Deed::Tend { chore: Chore::RebuildWithout { .. } | Chore::RenewAccount { .. }, .. } => {
-                REBUILD_LEVEL
-            }
-            Deed::Tend { chore: Chore::Pair { .. } | Chore::Unpair { .. }, .. } => MENDING_LEVEL,
-            _ => OPERATIONS_LEVEL,
-        };
-        self.stages.iter().flatten().map(level).max().unwrap_or(OPERATIONS_LEVEL)
-    }
 }
 
 /// What changes.
@@ -496,6 +405,40 @@ pub enum Change {
     RaiseFeatureLevel {
         /// The level.
         level: u32,
+    },
+    /// Replaces the policy overrides of one cluster.
+    SetClusterPolicy {
+        /// The cluster whose overrides change.
+        cluster: ClusterId,
+        /// The policy version that was edited. The change is refused if it is no longer current.
+        version: u64,
+        /// All overrides of the cluster.
+        overrides: Overrides,
+    },
+    /// Adopts observed settings as the desired state. Operators change it through operations.
+    SetDesired {
+        /// The cluster whose desired state changes.
+        cluster: ClusterId,
+        /// The desired state that was edited. The change is refused if it is no longer current.
+        before: Box<Desired>,
+        /// The new desired state.
+        after: Box<Desired>,
+        /// The text of the audit event; empty if there is to be none.
+        why: String,
+    },
+    /// Records how servers started.
+    RecordStarts {
+        /// The cluster that the servers belong to.
+        cluster: ClusterId,
+        /// The records that changed.
+        starts: BTreeMap<ServerId, ServerStart>,
+    },
+    /// Records that the primary restarted, became read-only or became writable.
+    RecordPrimaryRun {
+        /// The primary's cluster.
+        cluster: ClusterId,
+        /// The primary's current run.
+        run: PrimaryRun,
     },
 }
 

@@ -15,6 +15,7 @@ use crate::{
     mistake::{Mistake, planted},
     model::{
         address::Address,
+        claim::Claim,
         near::near,
         policy::{Policy, PromotionRule},
         server::{ClusterId, ServerId},
@@ -26,6 +27,21 @@ impl State {
     /// Returns the policy in force for a cluster: the group's, with the cluster's overrides applied.
     pub fn policy_of(&self, cluster: &ClusterId) -> &Policy {
         self.cluster_policies.get(cluster).map_or(&self.policy, |own| &own.effective)
+    }
+
+    /// Returns the policy in force for the cluster that a server belongs to.
+    pub fn policy_of_server(&self, server: &ServerId) -> &Policy {
+        self.cluster_of(server).map_or(&self.policy, |cluster| self.policy_of(&cluster.id))
+    }
+
+    /// Returns this group's ownership marker for a cluster; `None` before the group has an id.
+    pub fn own_claim(&self, cluster: &ClusterId) -> Option<Claim> {
+        let name = self.clusters.get(cluster).map_or("", |c| c.name());
+        Some(Claim {
+            group: self.group_id.clone()?,
+            cluster: cluster.clone(),
+            says: format!("cluster {name}"),
+        })
     }
 
     /// The cluster a server belongs to.

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Coordinates, SourceOptions};
-use crate::model::gtid::GtidSet;
+use crate::{core::structure::boot_settings::BootSettings, model::gtid::GtidSet};
 
 /// What an operator has done to a server that keeps its place.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +36,9 @@ pub enum Chore {
     PurgeLogs {
         /// The first that is kept.
         before: String,
+        /// The address and the executed set of each delayed replica. Nothing that one of them lacks is deleted.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        delayed: Vec<(String, GtidSet)>,
     },
     /// Go on behind the transaction on which the applier stopped.
     Skip {
@@ -125,6 +128,25 @@ pub enum Chore {
     },
     /// Commits one small write on the primary, so that an idle cluster shows whether commits complete.
     WriteProbe,
+    /// Enables the source side of semi-sync with a finite timeout, as the cluster was adopted.
+    WaitForAcksBestEffort {
+        /// The number of acknowledgements that a commit waits for.
+        acks: u32,
+        /// How long a commit waits before the primary falls back to asynchronous replication.
+        timeout_ms: u64,
+    },
+    /// Disables the source side of semi-sync on a read-only replica, where it makes the applier wait.
+    DisableSourceSide,
+    /// Releases commits that wait for an acknowledgement although enough replicas already hold them.
+    ReleaseCommits {
+        /// The transactions that enough semi-sync replicas have received.
+        held: GtidSet,
+    },
+    /// Persists the settings that a MySQL server starts with.
+    Persist {
+        /// The semi-sync settings. Read-only is always persisted.
+        settings: BootSettings,
+    },
 }
 
 impl Chore {
@@ -144,8 +166,21 @@ impl fmt::Display for Chore {
             Self::ReadOnly { on: false } => f.write_str("take clients' writes"),
             Self::Delay { seconds, .. } => write!(f, "apply {seconds} s late"),
             Self::WriteProbe => f.write_str("commit a probe write"),
+            Self::WaitForAcksBestEffort { acks, timeout_ms } => {
+                write!(
+                    f,
+                    "let a commit wait for {acks} acknowledgements, for at most {timeout_ms} ms (semi-sync)"
+                )
+            }
+            Self::DisableSourceSide => f.write_str("disable the source side of semi-sync"),
+            Self::ReleaseCommits { .. } => {
+                f.write_str("release the commits that enough replicas already hold")
+            }
+            Self::Persist { .. } => {
+                f.write_str("persist read-only and the semi-sync settings for the next start")
+            }
             Self::FlushLogs => f.write_str("begin a new binlog"),
-            Self::PurgeLogs { before } => write!(f, "delete the binlogs before {before}"),
+            Self::PurgeLogs { before, .. } => write!(f, "delete the binlogs before {before}"),
             Self::Skip { .. } => f.write_str("skip the transaction that cannot be applied"),
             Self::ReceiveAnew { .. } => f.write_str("receive anew what is not applied"),
             Self::Acknowledge { on: true, .. } => f.write_str("acknowledge what is received (semi-sync)"),

@@ -1,6 +1,10 @@
 //! Whose a cluster is, by the marks on its primary: this group's, nobody's yet, or another's that took it over.
 
-use crate::model::{claim::Claim, server::ClusterId};
+use super::Member;
+use crate::model::{
+    claim::Claim,
+    server::{Alliance, ClusterId},
+};
 
 /// What the marks say.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +30,15 @@ pub fn of(group: &str, cluster: &ClusterId, claims: &[Claim]) -> Care {
 /// Marks of other groups than `group`, and sessions of any.
 pub fn others<'a>(group: &'a str, claims: &'a [Claim]) -> impl Iterator<Item = &'a Claim> {
     claims.iter().filter(move |claim| claim.group != group)
+}
+
+/// Returns why recoveries are disabled for a cluster whose primary belongs to Group Replication or Galera.
+pub fn left_to(alliance: &Alliance, primary: &Member) -> String {
+    format!(
+        "{} is a member of {alliance}, which elects by itself: a replica behind it is not promoted against it. When that member \
+         is gone, point the replicas at another one",
+        primary.address
+    )
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub(super) async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEn
             let facts = tell(run, &[START]).await?;
             wait_connected(run, facts).await?
         }
-        Action::Tend(Chore::PurgeLogs { before }) => {
+        Action::Tend(Chore::PurgeLogs { before, .. }) => {
             tell(run, &[&format!("PURGE BINARY LOGS TO {}", literal(before))]).await?
         }
         Action::Point { options, wait, .. } => {

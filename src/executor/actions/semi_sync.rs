@@ -1,15 +1,17 @@
 //! Semi-sync on the source's side.
 
+use super::sessions::LOOK_AFTER;
 use crate::{
-    core::step::StepEnd,
+    core::{step::StepEnd, structure::boot_settings::TIMEOUT_MAX_MS},
     executor::batch::{GUARD_RAISES, Run, Stopped, done},
-    model::{facts::SemiSync, server::Flavor},
+    model::{facts::SemiSync, gtid::GtidSet, server::Flavor},
     session::{Profile, SemiSyncNames},
 };
 
-/// The longest time-out both flavours take, milliseconds (49 days). With any that can run out, a source that is
-/// paused for so long acknowledges alone (measured: 4 ms after the thaw).
-const TIMEOUT_MAX_MS: u64 = 4_294_967_295;
+/// The state in the process list of a thread whose commit waits for an acknowledgement.
+const WAITS_FOR_ACK: &str = "STATE LIKE 'Waiting for semi-sync ACK%'";
+/// MariaDB's error for `KILL QUERY ID` of a statement that has already ended.
+const NO_SUCH_QUERY: u16 = 1957;
 
 /// The names of the source side, or a refusal that says how to load it.
 pub(super) fn source_names(run: &Run<'_>, profile: &Profile) -> Result<SemiSyncNames, StepEnd> {
@@ -29,11 +31,13 @@ pub(super) async fn with_source(run: &mut Run<'_>) -> Result<Profile, StepEnd> {
     }
 }
 
-/// Statements that switch the source side on as P6 wants it.
+/// Returns the statements that enable the source side as P6 needs it. With a timeout that can expire, a primary that was frozen
+/// for that long acknowledges commits alone. `AFTER_SYNC` hides a commit from other sessions until a replica has it.
 pub(super) fn enabling(profile: &Profile, names: SemiSyncNames, acks: u32) -> Vec<String> {
     let mut statements = vec![
         format!("SET GLOBAL {}_timeout={TIMEOUT_MAX_MS}", names.source()),
         format!("SET GLOBAL {}=ON", names.wait_no_replica()),
+        format!("SET GLOBAL {}_wait_point=AFTER_SYNC", names.source()),
     ];
     if profile.flavor == Flavor::MySql {
         statements.push(format!("SET GLOBAL {}={acks}", names.wait_for()));
@@ -127,6 +131,9 @@ pub(super) async fn restore(run: &mut Run<'_>, before: &SemiSync) -> Result<Step
     let mut statements = vec![format!("SET GLOBAL {}_enabled=OFF", names.source())];
     statements
         .extend(before.source_timeout_ms.map(|ms| format!("SET GLOBAL {}_timeout={ms}", names.source())));
+    if before.source_after_sync == Some(false) {
+        statements.push(format!("SET GLOBAL {}_wait_point=AFTER_COMMIT", names.source()));
+    }
     let wait = before.source_wait_no_replica.map(u8::from);
     statements.extend(wait.map(|on| format!("SET GLOBAL {}={on}", names.wait_no_replica())));
     if profile.flavor == Flavor::MySql {
@@ -137,4 +144,87 @@ pub(super) async fn restore(run: &mut Run<'_>, before: &SemiSync) -> Result<Step
         statements.push(format!("SET GLOBAL {}_enabled=ON", names.source()));
     }
     Ok(done(run.change_all(&statements).await?))
+}
+
+/// Enables the source side with a finite timeout. The other settings stay as the server's configuration has them.
+pub(super) async fn enable_best_effort(
+    run: &mut Run<'_>,
+    acks: u32,
+    timeout_ms: u64,
+) -> Result<StepEnd, StepEnd> {
+    check_acks(run, acks)?;
+    let profile = with_source(run).await?;
+    let names = source_names(run, &profile)?;
+    let mut statements = vec![format!("SET GLOBAL {}_timeout={timeout_ms}", names.source())];
+    if profile.flavor == Flavor::MySql {
+        statements.push(format!("SET GLOBAL {}={acks}", names.wait_for()));
+    }
+    statements.push(format!("SET GLOBAL {}_enabled=ON", names.source()));
+    Ok(done(run.change_all(&statements).await?))
+}
+
+/// Disables the source side on a replica. It must be read-only, so that only the applier's commits can be waiting.
+pub(super) async fn disable_on_replica(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
+    let profile = with_source(run).await?;
+    let names = source_names(run, &profile)?;
+    let guard = "SELECT ~0 + IF(@@read_only=1,0,1) AS quorate_writable".to_owned();
+    match run.change(&[guard, format!("SET GLOBAL {}_enabled=OFF", names.source())]).await {
+        Ok(after) => Ok(done(after)),
+        Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => {
+            Err(run.refuse("it is writable, so commits of clients may be waiting for an acknowledgement"))
+        }
+        Err(stopped) => Err(run.ended(stopped)),
+    }
+}
+
+/// Disables the source side if the applier, and no client, waits for an acknowledgement. That happens on a replica whose own
+/// configuration enables the source side. The waiting applier also holds a lock that blocks `read_only`.
+pub(super) async fn release_applier(run: &mut Run<'_>) -> Result<(), StepEnd> {
+    let profile = run.profile()?;
+    let Some(names) = profile.semi_source else { return Ok(()) };
+    let guard = format!(
+        "SELECT ~0 + IF(COUNT(*)>0 AND SUM(USER<>'system user')=0,0,1) AS quorate_waiting FROM {} WHERE {WAITS_FOR_ACK}",
+        profile.process_list()
+    );
+    match run.change(&[guard, format!("SET GLOBAL {}_enabled=OFF", names.source())]).await {
+        Ok(_) => run.note("disabled the source side of semi-sync, for which its applier was waiting"),
+        Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => {}
+        Err(stopped) => return Err(run.ended(stopped)),
+    }
+    Ok(())
+}
+
+/// Releases commits that replicas received before they began to acknowledge. `held` is what enough of them have received.
+pub(super) async fn release_commits(run: &mut Run<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
+    match run.flavor() {
+        // The acknowledgement of any later transaction covers the earlier ones. This statement is logged and changes nothing.
+        Flavor::MySql => {
+            Ok(done(run.change_all(&["DROP VIEW IF EXISTS quorate.release_commits".to_owned()]).await?))
+        }
+        Flavor::MariaDb => release_mariadb_commits(run, held).await,
+    }
+}
+
+/// On MariaDB a second waiting commit keeps every later one out of the binlog, so a new transaction would not help.
+/// `KILL QUERY` ends the wait and reports success to the client, which is right only if the replicas hold the commit.
+async fn release_mariadb_commits(run: &mut Run<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
+    let question = format!("SELECT QUERY_ID AS id FROM information_schema.PROCESSLIST WHERE {WAITS_FOR_ACK}");
+    loop {
+        let answer = run.ask(&question).await?;
+        let waiting: Vec<u64> =
+            answer.iter().flat_map(|set| set.rows().filter_map(|row| row.number("id"))).collect();
+        // Read after the list: the binlog position then includes every commit in it.
+        let facts = run.facts().await?;
+        if waiting.is_empty() || !held.contains(&facts.executed.position()) || run.left() <= LOOK_AFTER * 4 {
+            return Ok(done(facts));
+        }
+        for id in waiting {
+            match run.change(&[format!("KILL QUERY ID {id}")]).await {
+                Ok(_) => {}
+                Err(Stopped::At(_, error)) if error.code() == Some(NO_SUCH_QUERY) => {}
+                Err(stopped) => return Err(run.ended(stopped)),
+            }
+        }
+        tokio::time::sleep(LOOK_AFTER).await;
+    }
 }

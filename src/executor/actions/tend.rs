@@ -3,13 +3,12 @@
 use super::{
     acknowledge,
     channel::{delay, receive_anew, start, stop, unpair},
-    coordinates, fence, place, point, rebuild, semi_sync, skip, write_probe,
+    coordinates, fence, persist, place, point, purge, rebuild, semi_sync, skip, write_probe,
 };
 use crate::{
     core::step::{Chore, StepEnd},
     executor::batch::{Run, done},
     model::gtid::GtidSet,
-    session::literal,
 };
 
 /// Bound of the wait for running statements, seconds.
@@ -24,10 +23,7 @@ pub(super) async fn tend(run: &mut Run<'_>, chore: &Chore) -> Result<StepEnd, St
         Chore::Delay { channel, seconds } => delay(run, channel, *seconds).await,
         // LOCAL: else a replica would write it, with a GTID of its own.
         Chore::FlushLogs => Ok(done(run.change_all(&["FLUSH LOCAL BINARY LOGS".to_owned()]).await?)),
-        Chore::PurgeLogs { before } => {
-            let purge = format!("PURGE BINARY LOGS TO {}", literal(before));
-            Ok(done(run.change_all(&[purge]).await?))
-        }
+        Chore::PurgeLogs { before, delayed } => purge::purge(run, before, delayed).await,
         Chore::Skip { channel } => {
             skip::skip(run, channel).await?;
             start(run, channel).await
@@ -39,6 +35,12 @@ pub(super) async fn tend(run: &mut Run<'_>, chore: &Chore) -> Result<StepEnd, St
         Chore::Acknowledge { channel, on } => acknowledge::set(run, channel, *on).await,
         Chore::WaitForAcks { acks: 0 } => semi_sync::disable(run, semi_sync::Waiting::LetGo).await,
         Chore::WaitForAcks { acks } => semi_sync::enable(run, *acks).await,
+        Chore::WaitForAcksBestEffort { acks, timeout_ms } => {
+            semi_sync::enable_best_effort(run, *acks, *timeout_ms).await
+        }
+        Chore::DisableSourceSide => semi_sync::disable_on_replica(run).await,
+        Chore::ReleaseCommits { held } => semi_sync::release_commits(run, held).await,
+        Chore::Persist { settings } => persist::persist(run, settings).await,
         Chore::Pair { channel, options } => point::pair(run, channel, options).await,
         Chore::Mark { name } => place::mark(run, name).await,
         Chore::FindPlace { behind } => place::find(run, behind.as_ref()).await,

@@ -14,6 +14,7 @@ use crate::{
             members::server::{Presence, Server},
             problem::View,
         },
+        plan::marks,
         replicated::State,
         structure::{Cluster, Member},
     },
@@ -88,7 +89,7 @@ impl NodeBackend {
             let view = View {
                 cluster,
                 observations: &seen.observations,
-                policy: &state.policy,
+                policy: state.policy_of(&cluster.id),
                 downtimes: &state.downtimes,
                 orders: &state.orders,
                 now_ms: seen.now_ms,
@@ -103,7 +104,11 @@ impl NodeBackend {
                     let mend = "start it, or open its port to this node".to_owned();
                     checks::Finding { check: Check::Ports, what, mend }
                 });
-                let found = unreached.into_iter().chain(checks::of_server(&server));
+                let watermark = seen.sets.marks.get(&member.server);
+                let unconfirmed = checks::unconfirmed(&server, |facts| {
+                    marks::shrunk(watermark, facts, &facts.executed).map(|lost| lost.to_string())
+                });
+                let found = unreached.into_iter().chain(unconfirmed).chain(checks::of_server(&server));
                 found
                     .map(move |found| Found {
                         check: found.check.name().to_owned(),

@@ -47,7 +47,7 @@ impl NodeBackend {
             let view = View {
                 cluster,
                 observations: &shown.seen.observations,
-                policy: &state.policy,
+                policy: state.policy_of(id),
                 downtimes: &state.downtimes,
                 orders: &state.orders,
                 now_ms: shown.seen.now_ms,
@@ -60,7 +60,7 @@ impl NodeBackend {
                 .problems
                 .iter()
                 .chain(&of_members)
-                .map(|problem| seen_by(me, &state.policy, problem))
+                .map(|problem| seen_by(me, state.policy_of(id), problem))
                 .collect()
         })
     }
@@ -113,7 +113,7 @@ fn seen_by(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
             Repair::MoveReplicas => "move_replicas",
             Repair::AdjustAckers if policy.semi_sync_ackers != Ackers::AsTheyAre => "adjust_ackers",
             Repair::OpenPrimary if ailing::opens(policy) => "open_primary",
-            Repair::AdjustAckers | Repair::OpenPrimary | Repair::StandingOrder | Repair::Nothing => "nothing",
+            _ => "nothing",
         },
         server: Some(problem.subject.clone()),
         text: problem.text.clone(),

@@ -57,7 +57,7 @@ impl Leader {
 
     fn asked_first(&self, id: &ClusterId) -> Option<AskFirst> {
         self.tools.read(|state| {
-            let first = state.policy.ask_first.as_ref()?;
+            let first = state.policy_of(id).ask_first.as_ref()?;
             state.is_among(&first.clusters, Some(id)).then(|| first.clone())
         })
     }

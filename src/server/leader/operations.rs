@@ -168,7 +168,10 @@ impl Worker {
     /// Does jobs side by side: those of a stage, or such as take something back. No other begins after a failure, unless `each` counts
     /// for itself.
     async fn all(&self, jobs: Vec<Job>, stage: Option<usize>, each: bool) -> Result<Together, String> {
-        let at_once = self.tools.read(|state| state.policy.moves_at_once) as usize;
+        let at_once = self.tools.read(|state| {
+            let operation = state.operations.get(&self.id);
+            operation.map_or(1, |operation| state.policy_of(&operation.cluster).moves_at_once as usize)
+        });
         let (mut waiting, mut work, mut running) = (VecDeque::from(jobs), JoinSet::new(), 0);
         let (results, mut ended) = mpsc::unbounded_channel::<Ended>();
         let (mut all, mut told) = (Together::default(), Instant::now());

@@ -232,7 +232,7 @@ impl Leader {
     pub(super) fn consider_end(&mut self, cluster: &ClusterId) {
         let undoable = |recovery: &Recovery| !recovery.undoing() && recovery.phase < Phase::Intent;
         let Some(recovery) = self.holder(cluster).filter(undoable) else { return };
-        let for_ms = self.tools.read(|state| state.policy.silence_ms);
+        let for_ms = self.tools.read(|state| state.policy_of(cluster).silence_ms);
         let dated_verdicts = self.gathered.lasting(cluster, self.tools.boottime_ms(), for_ms);
         let is_over = self.with_question(&recovery, |question| agreement::is_over(question, &dated_verdicts));
         if is_over {

@@ -77,7 +77,7 @@ export function Cluster({ name: asked }) {
   return html`
     <header class="title">
       <h1>${name}</h1>
-      <p class="quiet">${facts.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'}, ${DURABILITY[/** @type {keyof typeof DURABILITY} */ (facts.durability?.mode)] ?? ''}${facts.primary ? html`, primary <span class="name">${facts.primary}</span>` : ', no primary'}</p>
+      <p class="quiet">${facts.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'}, ${DURABILITY[/** @type {keyof typeof DURABILITY} */ (facts.durability?.mode)] ?? ''}${facts.durability?.may_start_writable?.length ? ' (conditionally protected)' : ''}${facts.primary ? html`, primary <span class="name">${facts.primary}</span>` : ', no primary'}</p>
       <p class="actions">
         <button onClick=${() => ask(operations.switchover(about))}>Switch over</button>
         <button onClick=${() => ask(operations.failover(about))}>Force a failover</button>

@@ -4,7 +4,7 @@ use super::{MemberRow, server::Server};
 use crate::{
     core::{
         analysis::{Class, Code, Repair, Severity},
-        structure::{MemberState, orders::Cause},
+        structure::{Member, MemberState, orders::Cause},
     },
     model::{gtid::GtidSet, policy::OnWritableReplica},
 };
@@ -45,7 +45,29 @@ pub(super) const ROWS: &[MemberRow] = &[
             )
         },
     },
+    MemberRow {
+        code: Code::BrokenPair,
+        class: Class::Settings,
+        severity: Severity::Warning,
+        repair: Repair::AdjustAckers,
+        describes: "the primary should replicate from its co-primary and does not",
+        applies: |s| missing_partner(s).is_some(),
+        says: |s| {
+            let partner = missing_partner(s).map(|partner| partner.address.to_string()).unwrap_or_default();
+            format!(
+                "{} does not replicate from its co-primary {partner}; the pair is restored once that one replicates",
+                s.title()
+            )
+        },
+    },
 ];
+
+/// Returns the primary's desired co-primary, if the primary has no channel from it.
+fn missing_partner<'a>(s: &Server<'a>) -> Option<&'a Member> {
+    let facts = s.facts.filter(|_| s.is_primary && !s.recovery_runs)?;
+    let partner = s.cluster.members.get(s.cluster.desired.partner_of(&s.member.server)?)?;
+    facts.channel_from(&partner.identity, &partner.address, "").is_none().then_some(partner)
+}
 
 /// There is a primary, it is another, and nobody is changing that.
 fn is_beside(s: &Server<'_>) -> bool {

@@ -1,9 +1,21 @@
 //! Whether a semi-sync primary has as many replicas to acknowledge its commits as these wait for.
 
-use super::{MemberRow, server::Server};
+use super::{
+    MemberRow,
+    server::{Server, span},
+};
 use crate::{
-    core::analysis::{Class, Code, Repair, Severity},
-    model::{facts::SemiSync, policy::Ackers},
+    core::{
+        analysis::{Class, Code, Repair, Severity},
+        structure::{
+            Durability,
+            desired::{SemiSyncGoal, waits_without_ackers},
+        },
+    },
+    model::{
+        facts::{Receiver, SemiSync},
+        policy::Ackers,
+    },
 };
 
 pub(super) const ROWS: &[MemberRow] = &[
@@ -13,10 +25,21 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Critical,
         repair: Repair::AdjustAckers,
         describes: "commits wait for acknowledgements (semi-sync) that nobody gives: clients hang",
-        applies: |s| too_few(s).is_some_and(|semi| semi.source_waiting > Some(0)),
+        applies: |s| {
+            let is_unanswered = of_primary(s).is_some() && s.ack_wait_ms >= Some(UNANSWERED_AFTER_MS);
+            is_unanswered || too_few(s).is_some_and(|semi| semi.source_waiting > Some(0))
+        },
         says: |s| {
-            let waiting = too_few(s).and_then(|semi| semi.source_waiting).unwrap_or_default();
-            format!("{waiting} commits on {} wait: each {}", s.title(), told(s))
+            let waiting = of_primary(s).and_then(|semi| semi.source_waiting).unwrap_or_default();
+            match too_few(s) {
+                Some(_) => format!("{waiting} commits on {} wait: each {}", s.title(), told(s)),
+                None => format!(
+                    "{waiting} commits on {} have waited {} for an acknowledgement: its semi-sync replicas are connected, but \
+                     too few of them answer",
+                    s.title(),
+                    span(s.ack_wait_ms.unwrap_or_default())
+                ),
+            }
         },
     },
     MemberRow {
@@ -52,7 +75,90 @@ pub(super) const ROWS: &[MemberRow] = &[
         },
         says: |s| format!("semi-sync is switched on at {} and has fallen back to asynchronous", s.title()),
     },
+    MemberRow {
+        code: Code::PrimarySemiSyncDrift,
+        class: Class::Settings,
+        severity: Severity::Warning,
+        repair: Repair::AdjustAckers,
+        describes: "the primary's semi-sync settings are not what the cluster should have",
+        applies: |s| of_primary(s).is_some_and(|semi| !s.cluster.desired.semi_sync.is_met_by(semi)),
+        says: |s| {
+            let actual = of_primary(s).map(SemiSyncGoal::observed).unwrap_or_default();
+            let goal = s.cluster.desired.semi_sync;
+            let next =
+                if goal.acks().is_some() { "; it is restored once enough replicas acknowledge" } else { "" };
+            format!("semi-sync on {} is {actual}, but should be {goal}{next}", s.title())
+        },
+    },
+    MemberRow {
+        code: Code::ReplicaSemiSyncDrift,
+        class: Class::Settings,
+        severity: Severity::Warning,
+        repair: Repair::AdjustAckers,
+        describes: "a replica should acknowledge commits (semi-sync) and does not, or the reverse",
+        applies: |s| replica_drift(s).is_some(),
+        says: |s| match replica_drift(s) {
+            Some(true) => {
+                format!("{} should acknowledge commits (semi-sync), but its replica side is off", s.title())
+            }
+            _ => format!(
+                "{} acknowledges commits (semi-sync), although an operator switched that off",
+                s.title()
+            ),
+        },
+    },
+    MemberRow {
+        code: Code::ReplicaWaitsForAcks,
+        class: Class::Settings,
+        severity: Severity::Warning,
+        repair: Repair::AdjustAckers,
+        describes: "a replica has the source side of semi-sync enabled, so its SQL thread waits for acknowledgements",
+        applies: |s| {
+            let is_replica =
+                !s.is_primary && s.cluster.primary.is_some() && s.channel.is_some() && !s.recovery_runs;
+            is_replica && s.facts.is_some_and(|facts| waits_without_ackers(&facts.semi_sync))
+        },
+        says: |s| {
+            format!(
+                "{} has the source side of semi-sync enabled, and no replica acknowledges what it applies",
+                s.title()
+            )
+        },
+    },
+    MemberRow {
+        code: Code::UnknownSemiSyncReplica,
+        class: Class::None,
+        severity: Severity::Warning,
+        repair: Repair::Nothing,
+        describes: "a semi-sync replica that is not a member may have acknowledged commits",
+        applies: |s| s.is_primary && s.cluster.durability.ackers().iter().any(Durability::is_unknown_acker),
+        says: |s| {
+            format!(
+                "{} counted more semi-sync replicas than the cluster has. An unknown replica may hold the only copy of an \
+                 acknowledged write, so a failover may be refused",
+                s.title()
+            )
+        },
+    },
 ];
+
+/// Commits that have waited this long, while none completed, are a problem even if enough ackers are connected.
+const UNANSWERED_AFTER_MS: u64 = 1_500;
+
+/// Returns whether a connected, direct replica should acknowledge, if it does the opposite.
+fn replica_drift(s: &Server<'_>) -> Option<bool> {
+    let desired = &s.cluster.desired;
+    let wanted = *desired.semi_sync.acks().and(desired.ackers.get(&s.member.server))?;
+    let semi = &s.facts?.semi_sync;
+    let is_direct = s.member.source.is_some() && s.member.source == s.cluster.primary;
+    let applies = is_direct
+        && !s.recovery_runs
+        && s.channel.is_some_and(|channel| channel.receiver == Receiver::Running);
+    let acknowledges = semi.replica_enabled == Some(true) && semi.replica_status != Some(false);
+    // Under `exact`, policy chooses the ackers.
+    let differs = acknowledges != wanted && !(wanted && s.policy.semi_sync_ackers == Ackers::Exact);
+    (applies && differs).then_some(wanted)
+}
 
 fn of_primary<'a>(s: &Server<'a>) -> Option<&'a SemiSync> {
     s.facts.filter(|_| s.is_primary && !s.recovery_runs).map(|facts| &facts.semi_sync)

@@ -96,7 +96,7 @@ impl ByGtid {
             ));
         }
         let member = cluster.members.get(&source.server).ok_or("its source is no member any more")?;
-        let options = SourceOptions::to(member, &now.state.policy);
+        let options = SourceOptions::to(member, now.state.policy_of(&cluster.id));
         let point = Action::Point { channel, options, semi_sync_replica: None, wait: true };
         Ok((At::Pointed, Turn::run_briefly(server, point, POINT_MS)))
     }

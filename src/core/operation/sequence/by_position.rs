@@ -178,7 +178,8 @@ impl ByPosition {
     }
 
     fn point(&self, (file, position): Coordinates, now: &Now<'_>) -> (At, Turn) {
-        let options = SourceOptions::of(&self.way.source.address, &now.state.policy);
+        let options =
+            SourceOptions::of(&self.way.source.address, now.state.policy_of_server(&self.way.server.server));
         let point = Chore::PointAt { channel: self.way.channel.clone(), options, file, position };
         (At::Pointed, Turn::run(&self.way.server, Action::Tend(point), POINT_MS))
     }

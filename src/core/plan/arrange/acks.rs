@@ -1,5 +1,7 @@
 //! Semi-sync of a whole cluster, as jobs: first those who acknowledge, then the primary that waits for them; off the other way.
 
+pub mod enough;
+
 use super::{
     Plan,
     fleet::{Fleet, Seat},
@@ -9,7 +11,7 @@ use crate::{
         refusal::Refusal,
         replicated::{Deed, Job},
         step::Chore,
-        structure::MemberState,
+        structure::{MemberState, desired::SemiSyncGoal},
     },
     model::server::Flavor,
 };
@@ -48,7 +50,12 @@ pub fn plan(fleet: &Fleet<'_>, acks: u32) -> Result<Plan, Refusal> {
     let chore = Chore::WaitForAcks { acks };
     let deed = Deed::Tend { chore, back: Some(Chore::WaitForAcks { acks: now }) };
     let source = Job { server: primary.server.clone(), deed };
-    let source = if now == acks { Vec::new() } else { vec![source] };
+    // The job also records the request as the desired state, so it runs whenever that differs.
+    let goal = if on { SemiSyncGoal::On { acks } } else { SemiSyncGoal::Off };
+    let is_set = goal.is_met_by(semi) && !(on && semi.source_after_sync == Some(false));
+    let is_desired =
+        fleet.cluster.desired.semi_sync == goal || !on && fleet.cluster.desired.semi_sync.acks().is_none();
+    let source = if is_set && is_desired { Vec::new() } else { vec![source] };
     let stages = if on { [replicas, source] } else { [source, replicas] };
     Ok(Plan { stages: stages.into_iter().filter(|jobs| !jobs.is_empty()).collect(), ..Plan::default() })
 }

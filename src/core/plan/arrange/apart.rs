@@ -1,6 +1,6 @@
 //! Taking servers out of replication, as jobs, or why not.
 
-use super::{Plan, enough_ackers, fleet::Fleet, rules};
+use super::{Plan, fleet::Fleet, rules};
 use crate::{
     core::{
         refusal::Refusal,
@@ -41,7 +41,5 @@ pub fn plan(fleet: &Fleet<'_>, servers: &[ServerId]) -> Result<Plan, Refusal> {
         return Err(Refusal::CannotFollow { each: wrong });
     }
     let stages = if jobs.is_empty() { Vec::new() } else { vec![jobs] };
-    let plan = Plan { stages, ..Plan::default() };
-    enough_ackers(fleet, &plan)?;
-    Ok(plan)
+    Ok(Plan { stages, ..Plan::default() })
 }

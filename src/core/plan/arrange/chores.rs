@@ -1,14 +1,14 @@
 //! What a server is told to do where it stands, as jobs, or why not.
 
 use super::{
-    Plan, enough_ackers, errant,
+    Plan, errant,
     fleet::{Fleet, Seat},
-    pair,
+    pair, purge,
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Deed, Job, State},
+        replicated::{Deed, Job, State, state::DESIRED_STATE_LEVEL},
         step::{Chore, SourceOptions},
     },
     model::{policy::OnWritableReplica, server::ServerId},
@@ -94,9 +94,11 @@ pub fn plan(
         }
         Want::FlushLogs => (vec![job(Chore::FlushLogs, None)], format!("begin a new binlog on {name}")),
         Want::PurgeLogs(until) => {
-            let before = needed_from(fleet, seat, until)?;
+            let before = purge::first_kept(fleet, seat, until)?;
             let text = format!("delete the binlogs of {name} before {before}");
-            (vec![job(Chore::PurgeLogs { before }, None)], text)
+            let is_checked = state.feature_level >= DESIRED_STATE_LEVEL;
+            let delayed = if is_checked { purge::delayed_replicas(fleet, seat) } else { Vec::new() };
+            (vec![job(Chore::PurgeLogs { before, delayed }, None)], text)
         }
         Want::Skip => {
             let channel = its_channel(seat)?;
@@ -117,7 +119,8 @@ pub fn plan(
             let source = seat.source.ok_or_else(|| {
                 Refusal::Invalid(format!("{name} replicates from no member of this cluster"))
             })?;
-            let options = SourceOptions::of(&fleet.seat(source)?.member.address, &state.policy);
+            let options =
+                SourceOptions::of(&fleet.seat(source)?.member.address, state.policy_of(&fleet.cluster.id));
             let chore = Chore::RenewAccount { channel: its_channel(seat)?, options };
             (vec![job(chore, None)], format!("give {name} the replication account anew"))
         }
@@ -131,9 +134,6 @@ pub fn plan(
         Want::AdoptErrant => (errant::adopted(fleet, seat)?, format!("make known what {name} alone holds")),
     };
     let plan = Plan { stages: jobs.into_iter().map(|job| vec![job]).collect(), ..Plan::default() };
-    if matches!(want, Want::Stop | Want::RebuildErrant | Want::Acknowledge(false)) {
-        enough_ackers(fleet, &plan)?;
-    }
     Ok((plan, words))
 }
 
@@ -153,7 +153,10 @@ fn its_channel(seat: &Seat<'_>) -> Result<String, Refusal> {
 /// A replica that is opened would be closed again at once, and its writes would make it errant.
 fn stays_open(state: &State, fleet: &Fleet<'_>, seat: &Seat<'_>, on: bool) -> Result<(), Refusal> {
     let is_primary = fleet.cluster.primary.as_ref() == Some(&seat.member.server);
-    match on || is_primary || state.policy.on_writable_replica == OnWritableReplica::Tell {
+    match on
+        || is_primary
+        || state.policy_of(&fleet.cluster.id).on_writable_replica == OnWritableReplica::Tell
+    {
         true => Ok(()),
         false => Err(Refusal::Invalid(format!(
             "{} is not the primary and would be closed again at once; `quorate policy set on_writable_replica=tell` leaves such servers \
@@ -196,35 +199,5 @@ fn source_has_all(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<(), Refusal> {
             );
             Err(Refusal::Invalid(why))
         }
-    }
-}
-
-/// The oldest binlog that a replica still reads, or the one that was named, where that is older.
-fn needed_from(fleet: &Fleet<'_>, seat: &Seat<'_>, until: &str) -> Result<String, Refusal> {
-    let address = &seat.member.address;
-    // `binlog.999999` is followed by `binlog.1000000`.
-    let order = |file: &str| (file.len(), file.to_owned());
-    let mut oldest: Option<(String, String)> = None;
-    for replica in fleet.replicas_of(&seat.member.server) {
-        let name = replica.member.address.to_string();
-        let read = replica.receives().map(|channel| channel.read_position.0.clone());
-        let Some(file) = read.filter(|file| !file.is_empty()) else {
-            let why =
-                format!("{name} replicates from {address} and does not say which binlog it still needs");
-            return Err(Refusal::Invalid(why));
-        };
-        if oldest.as_ref().is_none_or(|(other, _)| order(&file) < order(other)) {
-            oldest = Some((file, name));
-        }
-    }
-    match (oldest, until) {
-        (None, "") => {
-            Err(Refusal::Invalid(format!("{address} has no replicas; name the binlog with --before")))
-        }
-        (Some((file, _)), "") => Ok(file),
-        (Some((file, replica)), until) if order(&file) < order(until) => Err(Refusal::Invalid(format!(
-            "{replica} still reads {file} of {address}, which is before {until}"
-        ))),
-        (_, until) => Ok(until.to_owned()),
     }
 }

@@ -7,7 +7,7 @@ use crate::{
         step::Chore,
         structure::Durability,
     },
-    model::server::ServerId,
+    model::server::{Flavor, ServerId},
 };
 
 /// One sentence each.
@@ -15,6 +15,7 @@ pub fn of(fleet: &Fleet<'_>, plan: &Plan) -> Vec<String> {
     let jobs = plan.stages.iter().flatten();
     let mut notes: Vec<String> = jobs.filter_map(|job| of_job(fleet, job)).collect();
     notes.extend(fewer_ackers(fleet, plan));
+    notes.extend(after_restarts(fleet, plan));
     notes
 }
 
@@ -61,7 +62,28 @@ fn of_chore(fleet: &Fleet<'_>, server: &ServerId, chore: &Chore) -> Option<&'sta
             "a replica that was away for longer cannot come back by itself, and no backup is brought further by them"
         }
         Chore::WaitForAcks { acks: 0 } => "a failover may lose commits that clients were told of",
+        Chore::WaitForAcks { .. } => {
+            "the semi-sync timeout is raised to its maximum (49 days), commits wait even while no replica is connected, and the \
+             wait point becomes AFTER_SYNC. Commits hang whenever too few replicas acknowledge"
+        }
+        Chore::Acknowledge { .. } => "its IO thread is restarted to change the replica side of semi-sync",
         _ => return None,
+    })
+}
+
+/// Says what happens to the settings of `semi-sync on` when a server restarts.
+fn after_restarts(fleet: &Fleet<'_>, plan: &Plan) -> Option<String> {
+    let switches_on =
+        |job: &Job| matches!(job.deed, Deed::Tend { chore: Chore::WaitForAcks { acks: 1.. }, .. });
+    plan.stages.iter().flatten().any(switches_on).then(|| match fleet.cluster.flavor {
+        Flavor::MySql => "read_only=ON, super_read_only=ON and the semi-sync settings are persisted for the next start of every \
+                          member (SET PERSIST_ONLY), if Quorate's account has PERSIST_RO_VARIABLES_ADMIN"
+            .to_owned(),
+        Flavor::MariaDb => format!(
+            "MariaDB cannot persist settings, so Quorate sets them again after each restart. Every member must start \
+             read-only: `quorate check {}` gives the lines for my.cnf",
+            fleet.cluster.name()
+        ),
     })
 }
 

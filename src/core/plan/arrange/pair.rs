@@ -37,7 +37,7 @@ pub fn plan(
             if let Some(why) = hinders(seat, &primary.server, facts) {
                 return refuse(format!("{} cannot replicate from {name}: {why}", primary.address));
             }
-            let options = SourceOptions::of(name, &state.policy);
+            let options = SourceOptions::of(name, state.policy_of(&fleet.cluster.id));
             let channel = String::new();
             let back = Chore::Unpair { channel: channel.clone() };
             (Chore::Pair { channel, options }, Some(back), format!("pair {} with {name}", primary.address))

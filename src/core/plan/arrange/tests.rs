@@ -5,7 +5,7 @@ use crate::{
     core::{
         replicated::{Course, Operation, State},
         samples,
-        structure::{Cluster, MemberState},
+        structure::{Cluster, Durability, MemberState},
     },
     model::{
         facts::{Receiver, ServerFacts},
@@ -265,28 +265,19 @@ fn a_chain_is_made_in_one_stage_and_a_move_by_hand_counts_at_once() {
 }
 
 #[test]
-fn a_semi_sync_primary_keeps_its_ackers() {
-    let with = |acks: u32| {
-        refusal(|cluster, facts| {
-            cluster.durability = Durability::SemiSync { acks, ackers: (2..=4).map(samples::id).collect() };
-            facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
-        })
-    };
-    assert_eq!(with(2), "1 stages");
-    assert!(with(3).contains("wait for 3 acknowledgements, and 2 servers would be left"));
-}
-
-#[test]
 fn nothing_counts_on_an_acker_that_is_being_moved_nor_on_a_replica_that_takes_writes() {
     let mut cluster = samples::cluster(Flavor::MySql, 4);
     cluster.durability = Durability::SemiSync { acks: 2, ackers: (2..=4).map(samples::id).collect() };
     let mut facts: BTreeMap<_, _> =
         (1..=4).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
+    facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
     let (wish, moved, state) = ([(samples::id(3), samples::id(2))].into(), samples::id(4), State::default());
     let mut fleet = Fleet::new(&cluster, &facts).by(&state);
-    assert!(plan(&fleet, &wish).is_ok());
+    let checked =
+        |fleet: &Fleet<'_>| acks::enough::check(&state, fleet, &mut plan(fleet, &wish).unwrap(), &[]);
+    assert!(checked(&fleet).is_ok());
     fleet.in_work.insert(&moved);
-    assert!(plan(&fleet, &wish).unwrap_err().to_string().contains("1 servers would be left"));
+    assert!(checked(&fleet).unwrap_err().to_string().contains("1 servers would be left"));
     let open = facts.get_mut(&samples::id(2)).unwrap();
     (open.read_only, open.super_read_only) = (false, Some(false));
     let refused = plan(&Fleet::new(&cluster, &facts).by(&state), &wish).unwrap_err();

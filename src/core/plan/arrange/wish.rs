@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Ask, Fleet, Plan, Want, acks, apart, ask, chores, notes, plan};
+use super::{Ask, Fleet, Plan, Want, acks, acks::enough, apart, ask, chores, notes, plan};
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{State, command::StartOperation},
+        replicated::{Operation, State, command::StartOperation},
         structure::Cluster,
     },
     model::{
@@ -37,6 +37,8 @@ pub struct Reading {
     epoch: u64,
     /// Structure generation before they were asked.
     generation: u64,
+    /// Log time before they were asked. The facts may predate an operation that ended later.
+    pub since_ms: u64,
     /// Of those that answered.
     pub facts: BTreeMap<ServerId, ServerFacts>,
 }
@@ -45,7 +47,20 @@ impl Reading {
     /// Before anybody is asked.
     pub fn begin(cluster: &Cluster) -> Self {
         let Cluster { id, epoch, generation, .. } = cluster;
-        Self { cluster: id.clone(), epoch: *epoch, generation: *generation, facts: BTreeMap::new() }
+        Self {
+            cluster: id.clone(),
+            epoch: *epoch,
+            generation: *generation,
+            since_ms: u64::MAX,
+            facts: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the cluster's operations that ended while the servers were being read.
+    pub fn overtaken_by<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Operation> {
+        let ended_since =
+            |operation: &&Operation| operation.ended_ms.is_some_and(|at_ms| at_ms > self.since_ms);
+        state.operations.values().filter(|operation| operation.cluster == self.cluster).filter(ended_since)
     }
 
     fn fleet<'a>(&'a self, state: &'a State) -> Result<Fleet<'a>, Refusal> {
@@ -57,7 +72,8 @@ impl Reading {
                 now: cluster.epoch,
             });
         }
-        let fleet = Fleet::new(cluster, &self.facts).by(state);
+        let mut fleet = Fleet::new(cluster, &self.facts).by(state);
+        fleet.in_work.extend(self.overtaken_by(state).flat_map(Operation::holds));
         // A record that changed meanwhile may be newer than their words.
         Ok(if cluster.generation == self.generation { fleet.as_they_say() } else { fleet })
     }
@@ -70,11 +86,22 @@ pub fn start(
     wish: &Wish,
 ) -> Result<(StartOperation, Vec<String>), Refusal> {
     let fleet = reading.fleet(state)?;
-    let (plan, words) = planned(state, &fleet, wish)?;
     let drained = match wish {
-        Wish::Edges(Ask::Drain { servers }) => servers.iter().cloned().collect(),
-        _ => BTreeSet::new(),
+        Wish::Edges(Ask::Drain { servers }) => servers.as_slice(),
+        _ => &[],
     };
+    if fleet.cluster.primary.as_ref().is_some_and(|primary| drained.contains(primary)) {
+        // The primary itself cannot be drained. The client asks anyway, to learn before its switchover whether enough ackers stay.
+        enough::check(state, &fleet, &mut Plan::default(), drained)?;
+    }
+    let (mut plan, words) = planned(state, &fleet, wish)?;
+    if !matches!(wish, Wish::SemiSync(_)) {
+        enough::check(state, &fleet, &mut plan, drained)?;
+    }
+    if let Wish::Edges(Ask::Return { servers }) = wish {
+        enough::restore(state, &fleet, &mut plan, servers);
+    }
+    let drained: BTreeSet<ServerId> = drained.iter().cloned().collect();
     let notes = notes::of(&fleet, &plan);
     Ok((StartOperation { drained, ..plan.into_operation(fleet.cluster, words) }, notes))
 }

@@ -8,7 +8,7 @@ use crate::{
             audit::EventKind,
             state::{DESIRED_STATE_LEVEL, MARKS_LEVEL, State},
         },
-        structure::{Cluster, Durability, Member, MemberState},
+        structure::{Cluster, Durability, Member, MemberState, desired::Desired},
     },
     model::server::{ClusterId, Flavor, ServerId},
 };
@@ -55,6 +55,10 @@ impl State {
             primary: primary.clone(),
             members: members.iter().map(|m| (m.server.clone(), m.clone())).collect(),
             durability: durability.clone(),
+            desired: match self.feature_level >= DESIRED_STATE_LEVEL {
+                true => Desired::from_recorded(durability),
+                false => Desired::default(),
+            },
             ..Cluster::new(id.clone(), flavor)
         };
         let text = format!(
@@ -204,6 +208,8 @@ impl State {
             return Err(unknown("server", &server.0));
         };
         cluster.generation += 1;
+        cluster.desired.forget(server);
+        cluster.starts.servers.remove(server);
         if cluster.witness.as_ref().is_some_and(|witness| witness.target.server == *server) {
             cluster.witness = None;
         }
@@ -235,6 +241,7 @@ impl State {
         self.verdicts.remove(id);
         self.maintenance.remove(id);
         self.cluster_tags.remove(id);
+        self.cluster_policies.remove(id);
         self.observations.retain(|_, known| &known.seen.cluster != id);
         for server in servers {
             self.downtimes.remove(&server);

@@ -172,6 +172,7 @@ impl State {
         if !was_undone {
             self.record_edges(&operation, left);
         }
+        self.adopt_command(&operation);
         let text = self.end_text(&operation);
         self.audit(context, EventKind::OperationEnded, Some(&operation.cluster), None, None, text);
         Ok(Done { id: Some(id), ..Done::default() })

@@ -210,6 +210,7 @@ impl State {
             });
         }
         policy.check().map_err(Refusal::Invalid)?;
+        self.cluster_policies = self.cluster_policies_over(policy)?;
         let changes = self.policy.changes(policy).join(", ");
         if policy.datacenter_query.is_none() {
             self.sites.clear();

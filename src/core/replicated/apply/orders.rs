@@ -4,7 +4,10 @@ use super::{Context, Done, members::unknown};
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{audit::EventKind, state::State},
+        replicated::{
+            audit::EventKind,
+            state::{DESIRED_STATE_LEVEL, State},
+        },
         structure::{
             Durability, MemberState, Target,
             orders::{Cause, OrderStage, StandingOrder, quarantine_text},
@@ -139,6 +142,14 @@ impl State {
         for order in of_it.filter(|order| order.stage == OrderStage::Rejoining) {
             order.stage = OrderStage::Fenced;
         }
+    }
+
+    /// Returns the servers that are being pointed at the primary. A list of ackers that was computed earlier must not drop them.
+    pub(super) fn rejoining(&self, cluster: &ClusterId) -> Vec<ServerId> {
+        let orders = self.orders.values().filter(|_| self.feature_level >= DESIRED_STATE_LEVEL);
+        let rejoining =
+            orders.filter(|order| order.cluster == *cluster && order.stage == OrderStage::Rejoining);
+        rejoining.map(|order| order.target.server.clone()).collect()
     }
 
     /// From its pointing on it may acknowledge: that is on record before (P6).

@@ -75,7 +75,7 @@ impl State {
     /// Why no witness may be called on this cluster at this log time, evidence apart.
     pub fn witness_allowed(&self, cluster: &Cluster, log_now_ms: u64) -> Option<Refusal> {
         let no = |why: String| Some(Refusal::NoWitness { why });
-        let pause_ms = self.policy.witness_pause_ms;
+        let pause_ms = self.policy_of(&cluster.id).witness_pause_ms;
         if pause_ms == 0 {
             return no("policy `witness_pause_ms` is 0".into());
         }

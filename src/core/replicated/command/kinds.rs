@@ -2,7 +2,7 @@
 
 use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
 use crate::core::replicated::state::{
-    FIRST_FEATURE_LEVEL, OBSERVE_LEVEL, SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
+    DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, OBSERVE_LEVEL, SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
 };
 
 impl Change {
@@ -16,6 +16,10 @@ impl Change {
             Self::RecordTold { .. } => SINKS_LEVEL,
             Self::StartOperation(start) => start.level(),
             Self::RecordSites { .. } => SITES_LEVEL,
+            Self::SetClusterPolicy { .. }
+            | Self::SetDesired { .. }
+            | Self::RecordStarts { .. }
+            | Self::RecordPrimaryRun { .. } => DESIRED_STATE_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
                 OBSERVE_LEVEL
@@ -80,6 +84,10 @@ impl Change {
             Self::RecordSites { .. } => "record_sites",
             Self::Note { .. } => "note",
             Self::RecordTold { .. } => "record_told",
+            Self::SetClusterPolicy { .. } => "set_cluster_policy",
+            Self::SetDesired { .. } => "set_desired",
+            Self::RecordStarts { .. } => "record_starts",
+            Self::RecordPrimaryRun { .. } => "record_primary_run",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
         }

@@ -1,0 +1,300 @@
+//! Makes sure that no plan leaves a semi-sync primary with fewer acknowledging replicas than its commits wait for.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    core::{
+        plan::arrange::{Fleet, Plan, Seat},
+        refusal::Refusal,
+        replicated::{Deed, Job, State},
+        step::Chore,
+        structure::{Durability, MemberState, desired::SemiSyncGoal},
+    },
+    model::{
+        facts::{Receiver, SemiSync},
+        policy::Ackers,
+        server::ServerId,
+    },
+};
+
+/// A replica that has more transactions than this still to receive would keep commits waiting while it catches up.
+const RECEIVE_BACKLOG_MAX: u64 = 10_000;
+
+/// Returns whether the replica side is enabled and in effect. It takes effect when the receiver connects.
+pub fn is_in_effect(semi: &SemiSync) -> bool {
+    semi.replica_enabled == Some(true) && semi.replica_status != Some(false)
+}
+
+/// The direct replicas of the primary that are connected and have the semi-sync plugin, in order of preference.
+pub struct Connected<'a, 'b> {
+    /// Those that acknowledge.
+    pub acknowledging: Vec<&'b Seat<'a>>,
+    /// Those that do not.
+    pub silent: Vec<&'b Seat<'a>>,
+}
+
+impl<'a, 'b> Connected<'a, 'b> {
+    /// Collects them. A replica that another operation or a standing order is changing is left out.
+    pub fn of(state: &State, fleet: &'b Fleet<'a>) -> Self {
+        let is_connected = |seat: &&Seat<'_>| {
+            let server = &seat.member.server;
+            seat.member.state == MemberState::Normal
+                && !seat.member.is_binlog_server()
+                && !fleet.in_work.contains(server)
+                && state.order_of(server).is_none()
+                && seat.facts.is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
+                && seat.receives().is_some_and(|channel| channel.receiver == Receiver::Running)
+        };
+        let direct = fleet.cluster.primary.iter().flat_map(|primary| fleet.replicas_of(primary));
+        let mut all: Vec<&Seat<'_>> = direct.filter(is_connected).collect();
+        all.sort_by_key(|seat| {
+            let server = &seat.member.server;
+            let is_switched_off = fleet.cluster.desired.ackers.get(server) == Some(&false);
+            (
+                state.downtimes.contains_key(server),
+                is_switched_off,
+                state.rule_of(server),
+                &seat.member.address,
+            )
+        });
+        let acknowledges = |seat: &&Seat<'_>| seat.facts.is_some_and(|facts| is_in_effect(&facts.semi_sync));
+        let (acknowledging, silent) = all.into_iter().partition(acknowledges);
+        Self { acknowledging, silent }
+    }
+}
+
+/// Returns whether commits can count on a connected replica: it is not in downtime, and not far behind in receiving.
+pub fn is_dependable(state: &State, fleet: &Fleet<'_>, seat: &Seat<'_>) -> bool {
+    let backlog = seat
+        .facts
+        .zip(fleet.primary())
+        .map(|(own, primary)| own.in_hand().lacks(&primary.executed.position()));
+    !state.downtimes.contains_key(&seat.member.server)
+        && backlog.is_none_or(|count| count <= RECEIVE_BACKLOG_MAX)
+}
+
+/// Returns the job that switches a replica's acknowledgements on or off.
+pub fn acknowledge(seat: &Seat<'_>, on: bool) -> Job {
+    let chore = Chore::Acknowledge { channel: seat.member.channel.clone(), on };
+    Job { server: seat.member.server.clone(), deed: Deed::Tend { chore, back: None } }
+}
+
+/// Returns how many acknowledgements commits wait for without a time limit, now or by the desired state.
+fn required(fleet: &Fleet<'_>) -> Option<usize> {
+    let strict = |goal| if let SemiSyncGoal::On { acks } = goal { Some(acks) } else { None };
+    let recorded = match fleet.cluster.durability {
+        Durability::SemiSync { acks, .. } => Some(acks),
+        _ => None,
+    };
+    let observed = fleet.primary().and_then(|facts| strict(SemiSyncGoal::observed(&facts.semi_sync)));
+    recorded.max(observed).max(strict(fleet.cluster.desired.semi_sync)).map(|acks| acks as usize)
+}
+
+/// Returns whether the job's server stops acknowledging for longer than a moment.
+fn stops_acknowledging(job: &Job, plan: &Plan) -> bool {
+    let starts_again = |later: &Job| {
+        later.server == job.server
+            && matches!(later.deed, Deed::Tend { chore: Chore::Replicate { on: true, .. }, .. })
+    };
+    match &job.deed {
+        Deed::Follow { .. } | Deed::Leave { .. } => true,
+        Deed::Tend { chore: Chore::Replicate { on: false, .. }, .. } => {
+            !plan.stages.iter().flatten().any(starts_again)
+        }
+        Deed::Tend { chore, .. } => {
+            matches!(chore, Chore::Acknowledge { on: false, .. } | Chore::RebuildWithout { .. })
+        }
+    }
+}
+
+/// Returns the fewest dependable ackers that remain after any step that takes an acker away; `None` if no step does.
+fn fewest_left(state: &State, fleet: &Fleet<'_>, plan: &Plan, drained: &[ServerId]) -> Option<usize> {
+    let primary = fleet.cluster.primary.as_ref()?;
+    let connected = Connected::of(state, fleet).acknowledging;
+    let acknowledges =
+        |server: &ServerId| fleet.source_of(server) == Some(primary) && fleet.acknowledges(server);
+    let dependable = connected.into_iter().filter(|seat| is_dependable(state, fleet, seat));
+    let mut left: BTreeSet<&ServerId> = dependable.map(|seat| &seat.member.server).collect();
+    let mut counts = Vec::new();
+    for stage in &plan.stages {
+        let leaving: Vec<&ServerId> =
+            stage.iter().filter(|job| stops_acknowledging(job, plan)).map(|job| &job.server).collect();
+        left.retain(|server| !leaving.contains(server));
+        counts.extend(leaving.into_iter().any(acknowledges).then_some(left.len()));
+        let arriving = stage.iter().filter(|job| job.source() == Some(primary)).map(|job| &job.server);
+        left.extend(
+            arriving.filter(|server| fleet.acknowledges(server) && !state.downtimes.contains_key(*server)),
+        );
+    }
+    // A drained server keeps acknowledging, but the operator is about to shut it down.
+    left.retain(|server| !drained.contains(server));
+    counts
+        .extend(drained.iter().any(|server| server == primary || acknowledges(server)).then_some(left.len()));
+    counts.into_iter().min()
+}
+
+/// Checks a plan. If it would leave too few ackers, other replicas are switched on first where policy allows that.
+/// Otherwise the plan is refused. `drained` are the servers that the operator takes out of service.
+pub fn check(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, drained: &[ServerId]) -> Result<(), Refusal> {
+    let (Some(acks), Some(left)) = (required(fleet), fewest_left(state, fleet, plan, drained)) else {
+        return Ok(());
+    };
+    let Some(primary) = fleet.cluster.primary_member() else { return Ok(()) };
+    // Draining the primary promotes one of the replicas.
+    let promoted = usize::from(drained.contains(&primary.server));
+    let missing = (acks + promoted).saturating_sub(left);
+    if missing == 0 {
+        return Ok(());
+    }
+    let jobs = || plan.stages.iter().flatten();
+    // A rebuild is recognised by being the first job of its operation.
+    let may_enlist = state.policy_of(&fleet.cluster.id).semi_sync_ackers != Ackers::AsTheyAre
+        && !jobs().any(|job| matches!(job.deed, Deed::Tend { chore: Chore::RebuildWithout { .. }, .. }));
+    let is_spare = |seat: &&Seat<'_>| {
+        let server = &seat.member.server;
+        may_enlist
+            && is_dependable(state, fleet, seat)
+            && seat.member.channels <= 1
+            && fleet.cluster.desired.ackers.get(server) != Some(&false)
+            && !drained.contains(server)
+            && jobs().all(|job| job.server != *server)
+    };
+    let spare = Connected::of(state, fleet).silent.into_iter().filter(is_spare);
+    let enlisted: Vec<Job> = spare.take(missing).map(|seat| acknowledge(seat, true)).collect();
+    if enlisted.len() == missing {
+        plan.through.retain(|server| enlisted.iter().all(|job| job.server != *server));
+        plan.stages.insert(0, enlisted);
+        return Ok(());
+    }
+    let (left, name) = ((left + enlisted.len()).saturating_sub(promoted), fleet.cluster.name());
+    let why = format!(
+        "commits on {} wait for {acks} acknowledgements, and {left} servers would be left to give them. Bring another replica \
+         back first, or change the setting: quorate semi-sync {}",
+        primary.address,
+        if left == 0 { format!("off {name}") } else { format!("on {name} --acks {left}") }
+    );
+    Err(match drained.is_empty() {
+        true => Refusal::CannotFollow { each: vec![why] },
+        false => Refusal::DrainLeavesTooFewAckers { why },
+    })
+}
+
+/// Adds the jobs that let returning servers acknowledge again, so that the next server can be drained right away.
+pub fn restore(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, returning: &[ServerId]) {
+    let desired = &fleet.cluster.desired;
+    let is_exact = state.policy_of(&fleet.cluster.id).semi_sync_ackers == Ackers::Exact;
+    if is_exact || desired.semi_sync.acks().is_none() {
+        return;
+    }
+    let is_due = |server: &ServerId| returning.contains(server) && desired.ackers.get(server) == Some(&true);
+    let silent = Connected::of(state, fleet).silent.into_iter().filter(|seat| is_due(&seat.member.server));
+    let jobs: Vec<Job> = silent.map(|seat| acknowledge(seat, true)).collect();
+    if !jobs.is_empty() {
+        plan.stages.insert(0, jobs);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::{
+        core::{
+            plan::arrange::{
+                Ask, Want,
+                wish::{self, Reading, Wish},
+            },
+            samples::{self, id},
+            structure::Pause,
+        },
+        model::{facts::ServerFacts, server::Flavor},
+    };
+
+    type Facts = BTreeMap<ServerId, ServerFacts>;
+
+    /// Plans on a cluster whose commits wait for two of the three replicas 2, 3 and 4. Returns the first stage or the refusal.
+    fn planned(wish: &Wish, change: fn(&mut State, &mut Facts)) -> String {
+        let mut cluster = samples::cluster(Flavor::MySql, 4);
+        cluster.desired.semi_sync = SemiSyncGoal::On { acks: 2 };
+        cluster.desired.ackers = (2..=4).map(|n| (id(n), true)).collect();
+        let mut facts: Facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
+        facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
+        let reading = Reading::begin(&cluster);
+        let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+        change(&mut state, &mut facts);
+        match wish::start(&state, &Reading { facts, ..reading }, wish) {
+            Ok((start, _)) => format!("planned {:?}", start.stages.first()),
+            Err(refusal) => refusal.to_string(),
+        }
+    }
+
+    fn fourth(facts: &mut Facts) -> &mut ServerFacts {
+        facts.get_mut(&id(4)).unwrap()
+    }
+
+    fn removals() -> [Wish; 5] {
+        [
+            Wish::Edges(Ask::Drain { servers: vec![id(3)] }),
+            Wish::Edges(Ask::Below { servers: vec![id(3)], target: id(2) }),
+            Wish::Detach(vec![id(3)]),
+            Wish::Tend(id(3), Want::Stop),
+            Wish::Tend(id(3), Want::Acknowledge(false)),
+        ]
+    }
+
+    #[test]
+    fn no_command_counts_on_a_replica_that_is_down_stopped_drained_or_far_behind() {
+        let cases: [fn(&mut State, &mut Facts); 4] = [
+            |_, facts| drop(facts.remove(&id(4))),
+            |_, facts| fourth(facts).channels[0].receiver = Receiver::Stopped,
+            |state, _| {
+                drop(state.downtimes.insert(id(4), Pause { by: "t".into(), why: "t".into(), until_ms: 9 }))
+            },
+            |_, facts| {
+                let all = samples::set("00000000-0000-0000-0000-000000000001:1-50000");
+                (1..=3).for_each(|n| facts.get_mut(&id(n)).unwrap().executed = all.clone());
+            },
+        ];
+        for wish in removals() {
+            assert!(planned(&wish, |_, _| {}).starts_with("planned"), "{wish:?}");
+            for (n, change) in cases.into_iter().enumerate() {
+                let answer = planned(&wish, change);
+                assert!(
+                    answer.contains("2 acknowledgements, and 1 servers would be left"),
+                    "{wish:?} {n}: {answer}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_spare_replica_is_switched_on_first_unless_policy_forbids_it() {
+        for wish in removals() {
+            let answer = planned(&wish, |_, facts| fourth(facts).semi_sync.replica_enabled = Some(false));
+            assert!(answer.contains(&id(4).0) && answer.contains("on: true"), "{wish:?}: {answer}");
+            let answer = planned(&wish, |state, facts| {
+                state.policy.semi_sync_ackers = Ackers::AsTheyAre;
+                fourth(facts).semi_sync.replica_enabled = Some(false);
+            });
+            assert!(answer.contains("would be left"), "{wish:?}: {answer}");
+        }
+    }
+
+    #[test]
+    fn draining_the_primary_needs_one_more_replica_for_the_promotion() {
+        let wish = Wish::Edges(Ask::Drain { servers: vec![id(1)] });
+        assert!(!planned(&wish, |_, _| {}).contains("would be left"));
+        assert!(planned(&wish, |_, facts| drop(facts.remove(&id(4)))).contains("1 servers would be left"));
+    }
+
+    #[test]
+    fn a_returning_server_acknowledges_again() {
+        let wish = Wish::Edges(Ask::Return { servers: vec![id(4)] });
+        assert_eq!(planned(&wish, |_, _| {}), "planned None");
+        assert!(
+            planned(&wish, |_, facts| fourth(facts).semi_sync.replica_enabled = Some(false))
+                .contains("on: true")
+        );
+    }
+}

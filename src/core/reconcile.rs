@@ -1,0 +1,85 @@
+//! The reconciler's decisions: compares the desired state and the group's records with what the leader observes, and
+//! returns what should be done about each difference.
+//!
+//! The rules stand in [`rules`]. [`Memory`] decides when a rule that applies may act: its condition must have lasted, nothing
+//! for the same subject may be running, and the backoff after the last attempt must be over. `server::reconciler` carries the
+//! intents out and reports every outcome back. The failover path does not pass through here.
+
+mod ackers_record;
+mod context;
+mod group;
+mod housekeeping;
+mod intent;
+mod members;
+mod memory;
+mod primary;
+mod repairs;
+pub mod rules;
+mod semi_sync;
+mod starts;
+#[cfg(test)]
+mod tests;
+
+pub use self::{
+    context::{ClusterView, GroupView},
+    intent::{AfterStep, Intent, Key, Outcome, Response, Task},
+    memory::{Failure, Memory},
+};
+use self::{
+    context::{Context, GroupContext},
+    rules::Gate,
+};
+use crate::core::replicated::State;
+
+/// Returns what should be done now about one cluster.
+pub fn reconcile(state: &State, view: &ClusterView<'_>, memory: &mut Memory) -> Vec<Intent> {
+    let (history, attempts) = memory.of_cluster(&view.cluster.id);
+    history.update(view);
+    let context = Context::new(state, view, history);
+    let mut intents = Vec::new();
+    for rule in rules::CLUSTER_RULES {
+        // A recovery has its cluster to itself.
+        let is_allowed = view.cluster.slot.is_none() && (rule.gate == Gate::Always || context.may_repair());
+        let findings = if is_allowed { (rule.find)(&context) } else { Vec::new() };
+        let resume =
+            |subject: &str, response| rule.resume.and_then(|resume| resume(&context, subject, response));
+        let tasks = attempts.due(&rule.pacing, findings, resume, view.now_ms);
+        intents.extend(tasks.into_iter().map(|(subject, task)| Intent {
+            key: Key { cluster: Some(view.cluster.id.clone()), rule: rule.pacing.name, subject },
+            task,
+        }));
+    }
+    intents
+}
+
+/// Returns what should be done now about the group as a whole.
+pub fn reconcile_group(state: &State, view: &GroupView<'_>, memory: &mut Memory) -> Vec<Intent> {
+    let (unreachable, attempts) = memory.of_group(state);
+    let context = GroupContext { state, view, unreachable };
+    let mut intents = Vec::new();
+    for rule in rules::GROUP_RULES {
+        let resume =
+            |subject: &str, response| rule.resume.and_then(|resume| resume(&context, subject, response));
+        let tasks = attempts.due(&rule.pacing, (rule.find)(&context), resume, view.now_ms);
+        intents.extend(tasks.into_iter().map(|(subject, task)| Intent {
+            key: Key { cluster: None, rule: rule.pacing.name, subject },
+            task,
+        }));
+    }
+    intents
+}
+
+/// Returns after how many milliseconds a cluster should be reconciled again if no log entry concerns it.
+pub fn interval_ms(view: &ClusterView<'_>) -> u64 {
+    let cluster = view.cluster;
+    let is_below_primary = |source| cluster.primary.as_ref() != Some(source);
+    let has_intermediates =
+        cluster.members.values().any(|member| member.source.as_ref().is_some_and(is_below_primary));
+    match has_intermediates
+        || cluster.desired.semi_sync.acks().is_some()
+        || !cluster.durability.ackers().is_empty()
+    {
+        true => 200,
+        false => 500,
+    }
+}

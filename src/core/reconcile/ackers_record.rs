@@ -1,0 +1,176 @@
+//! Keeps the record of the replicas that may have acknowledged a commit (P6).
+//!
+//! The record may only be too large. A replica joins it on any sign that it may acknowledge, whatever is unknown about the
+//! others. It leaves only when enough of the others hold everything that it may have acknowledged.
+
+use std::collections::BTreeSet;
+
+use super::{
+    context::Context,
+    intent::{Response, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        plan::durability,
+        replicated::Change,
+        structure::{Durability, Member, desired::SemiSyncGoal, orders::OrderStage},
+    },
+    model::{facts::ServerFacts, policy::Ackers, server::ServerId},
+};
+
+/// Returns the members whose last facts, however old, show that they may acknowledge the primary's commits.
+fn possible_ackers(cx: &Context<'_>) -> BTreeSet<ServerId> {
+    let Some(primary) = cx.cluster.primary_member() else { return BTreeSet::new() };
+    let may_acknowledge = |member: &&Member| {
+        let Some(facts) = cx.observation(&member.server).and_then(|seen| seen.facts.as_ref()) else {
+            return false;
+        };
+        // Old facts may be from before the server was moved away, so they count only together with the recorded source.
+        let has_channel = cx.fresh.contains_key(&member.server)
+            && facts.channel_from(&primary.identity, &primary.address, "").is_some();
+        let is_direct = has_channel || member.source.as_ref() == Some(&primary.server);
+        member.server != primary.server && is_direct && durability::has_replica_side(facts)
+    };
+    cx.cluster.members.values().filter(may_acknowledge).map(|member| member.server.clone()).collect()
+}
+
+/// Returns the durability that the observations show, without removing any recorded acker.
+fn observed(cx: &Context<'_>) -> Durability {
+    let (recorded, goal) = (&cx.cluster.durability, cx.cluster.desired.semi_sync);
+    let mut ackers = possible_ackers(cx);
+    let was_protected = matches!(recorded, Durability::SemiSync { .. });
+    let Some((primary, facts)) = cx.primary() else { return recorded.clone().with(ackers) };
+    let semi = &facts.semi_sync;
+    let weakness = durability::weakness(semi);
+    if weakness.is_some() && was_protected && !facts.writable() && matches!(goal, SemiSyncGoal::On { .. }) {
+        // A primary that restarted read-only acknowledges nothing, so its earlier commits stay protected.
+        return recorded.clone().with(ackers);
+    }
+    if semi.source_enabled != Some(true) {
+        return match goal {
+            SemiSyncGoal::Off => Durability::Async,
+            // The reason that a recovery recorded says more.
+            _ if goal.acks().is_some() && matches!(recorded, Durability::Unprotected { .. }) => {
+                recorded.clone()
+            }
+            _ if goal.acks().is_some() => {
+                Durability::Unprotected { why: "semi-sync is off on the primary".into() }
+            }
+            _ => durability::without_source_side(ackers.len()),
+        };
+    }
+    let acks = semi.source_wait_for.unwrap_or(1);
+    ackers.extend(recorded.ackers().iter().filter(|server| !Durability::is_unknown_acker(server)).cloned());
+    let unknown = (semi.source_clients.unwrap_or(0) as usize).saturating_sub(ackers.len());
+    let relay = cx.cluster.replicas_of(&primary.server).find(|member| member.is_binlog_server());
+    let why = weakness
+        .or_else(|| {
+            (!was_protected && ackers.len() < acks as usize).then(|| durability::too_few(acks, ackers.len()))
+        })
+        .or_else(|| relay.filter(|_| unknown > 0).map(durability::binlog_server_may_acknowledge));
+    match why {
+        Some(why) => Durability::Unprotected { why },
+        None => Durability::SemiSync { acks, ackers: recorded.ackers().to_vec() }
+            .with(ackers)
+            .with((1..=unknown).map(Durability::unknown_acker)),
+    }
+}
+
+/// Finds that the recorded durability lacks an acker or has the wrong mode.
+pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
+    let durability = observed(cx);
+    if durability == cx.cluster.durability {
+        return Vec::new();
+    }
+    // While an operation changes semi-sync, the log records less than is proposed. Its end is worth another try at once.
+    let version = (durability.clone(), cx.state.open_operations(&cx.cluster.id).count());
+    let change = Change::SetDurability { cluster: cx.cluster.id.clone(), durability };
+    vec![Finding::new(Task::Propose(change)).version(version)]
+}
+
+/// Finds that the primary counts a semi-sync replica that is not known. An inventory lists it, so that it can be adopted.
+pub(super) fn search(cx: &Context<'_>) -> Vec<Finding> {
+    let unknown =
+        cx.cluster.durability.ackers().iter().filter(|server| Durability::is_unknown_acker(server)).count();
+    let primary = cx.cluster.primary.iter().filter(|_| unknown > 0);
+    primary.map(|primary| Finding::new(Task::Refresh(vec![primary.clone()])).version(unknown)).collect()
+}
+
+/// The recorded ackers, divided by whether they still acknowledge.
+struct Retirement {
+    acks: u32,
+    leaving: Vec<ServerId>,
+    staying: Vec<ServerId>,
+}
+
+fn retirement(cx: &Context<'_>) -> Option<Retirement> {
+    let Durability::SemiSync { acks, ackers } = &cx.cluster.durability else { return None };
+    let (primary, facts) = cx.primary()?;
+    let possible = possible_ackers(cx);
+    let is_restored = |member: &Member| {
+        cx.cluster.desired.ackers.get(&member.server) == Some(&true)
+            && cx.policy.semi_sync_ackers != Ackers::Exact
+            && member.source.as_ref() == Some(&primary.server)
+    };
+    let stays = |server: &ServerId| {
+        // Placeholders and forgotten servers are no members.
+        let Some(member) = cx.cluster.members.get(server) else { return false };
+        let is_rejoining =
+            cx.state.order_of(server).is_some_and(|order| order.stage == OrderStage::Rejoining);
+        let is_changing = cx
+            .state
+            .open_operations(&cx.cluster.id)
+            .any(|operation| operation.holds().any(|held| held == server));
+        // A server that is down may start acknowledging again before any node sees it.
+        possible.contains(server)
+            || !cx.fresh.contains_key(server)
+            || is_rejoining
+            || is_changing
+            || is_restored(member)
+    };
+    let (staying, leaving): (Vec<ServerId>, Vec<ServerId>) = ackers.iter().cloned().partition(stays);
+    let is_counted = facts.semi_sync.source_clients.unwrap_or(0) as usize <= staying.len();
+    (!leaving.is_empty() && is_counted && staying.len() >= *acks as usize).then_some(Retirement {
+        acks: *acks,
+        leaving,
+        staying,
+    })
+}
+
+/// Finds recorded ackers that no longer acknowledge. They are read first, then the primary, then the ackers that stay.
+pub(super) fn retire(cx: &Context<'_>) -> Vec<Finding> {
+    let (Some(found), Some(primary)) = (retirement(cx), cx.cluster.primary_member()) else {
+        return Vec::new();
+    };
+    let addresses = |servers: &[ServerId]| {
+        let answering = servers.iter().filter(|server| cx.fresh.contains_key(*server));
+        answering.filter_map(|server| Some(cx.cluster.members.get(server)?.address.clone())).collect()
+    };
+    let batches = vec![addresses(&found.leaving), vec![primary.address.clone()], addresses(&found.staying)];
+    vec![Finding::new(Task::Read(batches)).version((&found.leaving, &found.staying, cx.cluster.epoch))]
+}
+
+/// Removes them if enough of the others hold all that the primary had executed after they stopped acknowledging.
+pub(super) fn retire_if_safe(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+    let Retirement { acks, leaving, staying } = retirement(cx)?;
+    let read = |member: &Member| -> Option<&ServerFacts> {
+        response
+            .facts_at(&member.address)?
+            .as_ref()
+            .ok()
+            .filter(|facts| member.identity.matches(&facts.identity))
+    };
+    let members = |servers: &[ServerId]| -> Vec<&Member> {
+        servers.iter().filter_map(|server| cx.cluster.members.get(server)).collect()
+    };
+    let primary = cx.cluster.primary_member()?;
+    let of_primary = read(primary)?;
+    let has_stopped = |member| read(member).is_some_and(|facts| !durability::acknowledges(facts, primary));
+    let holds_all = |facts: &&ServerFacts| durability::hold_all(of_primary, std::slice::from_ref(facts));
+    let is_safe = members(&leaving).into_iter().all(has_stopped)
+        && of_primary.semi_sync.source_clients.unwrap_or(0) as usize <= staying.len()
+        && members(&staying).into_iter().filter_map(read).filter(holds_all).count() >= acks as usize;
+    let durability = Durability::SemiSync { acks, ackers: staying.clone() };
+    is_safe.then(|| Task::Propose(Change::SetDurability { cluster: cx.cluster.id.clone(), durability }))
+}

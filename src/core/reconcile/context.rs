@@ -1,0 +1,282 @@
+//! What the rules look at.
+
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    intent::{AfterStep, Response, Task},
+    memory::History,
+};
+use crate::{
+    core::{
+        agreement::majority,
+        analysis::{
+            Code,
+            ailing::{self, Ailing},
+            observation::{AttemptEnd, Observation},
+            problem::View,
+        },
+        operation::warrant::Warrant,
+        plan::{
+            arrange::{Fleet, Plan},
+            marks::Marks,
+        },
+        replicated::{
+            Agreement, Change, Deed, Job, State,
+            command::{AGREEMENT_LEVEL, OPERATIONS_LEVEL, StartOperation},
+            state::DESIRED_STATE_LEVEL,
+        },
+        step::{Action, Chore, Step},
+        structure::{Cluster, Member, desired::Desired},
+    },
+    model::{facts::ServerFacts, policy::Policy, server::ServerId},
+};
+
+/// Facts that are older than this are not acted on.
+pub(super) const FRESH_MS: u64 = 5_000;
+/// The timeout of a step that changes a setting or writes one statement.
+const STEP_TIMEOUT_MS: u64 = 2_000;
+
+/// One cluster as the leader observes it. Times are the leader's monotonic milliseconds.
+#[derive(Debug, Clone, Copy)]
+pub struct ClusterView<'a> {
+    /// The cluster's record.
+    pub cluster: &'a Cluster,
+    /// The observations of its members.
+    pub observations: &'a BTreeMap<ServerId, Observation>,
+    /// The most that each member was ever seen to hold.
+    pub watermarks: &'a Marks,
+    /// The members that an operation is changing.
+    pub moving: &'a BTreeSet<ServerId>,
+    /// When the last recovery or operation ended. Earlier facts do not show its result.
+    pub changed_ms: u64,
+    /// Whether some facts still predate that.
+    pub is_settling: bool,
+    /// The current time.
+    pub now_ms: u64,
+    /// The leader's node id.
+    pub node: u64,
+    /// The leader's term.
+    pub term: u64,
+    /// The name under which Quorate itself acts.
+    pub own_name: &'a str,
+}
+
+impl ClusterView<'_> {
+    fn answered(&self) -> impl Iterator<Item = (&ServerId, &Observation)> {
+        self.observations
+            .iter()
+            .filter(|(_, seen)| matches!(seen.last_attempt, Some((_, AttemptEnd::Answered))))
+    }
+
+    /// Returns copies of the facts of the members that answered their last probe.
+    pub(super) fn answering(&self) -> BTreeMap<ServerId, ServerFacts> {
+        self.answered()
+            .filter_map(|(server, seen)| Some((server.clone(), seen.facts.as_deref()?.clone())))
+            .collect()
+    }
+}
+
+/// The group as the leader knows it.
+#[derive(Debug, Clone, Copy)]
+pub struct GroupView<'a> {
+    /// The leader's node id.
+    pub node: u64,
+    /// The ids of the voters.
+    pub voters: &'a BTreeSet<u64>,
+    /// The datacenter of each node that has one.
+    pub datacenters: &'a BTreeMap<u64, String>,
+    /// The log time that a proposal would get now; `None` before the term's first proposal.
+    pub log_now_ms: Option<u64>,
+    /// The leader's monotonic milliseconds.
+    pub now_ms: u64,
+}
+
+/// The input of a rule about the group.
+pub(super) struct GroupContext<'a> {
+    pub state: &'a State,
+    pub view: &'a GroupView<'a>,
+    /// The servers that the leader cannot reach.
+    pub unreachable: BTreeSet<&'a ServerId>,
+}
+
+/// The input of a rule about one cluster.
+pub(super) struct Context<'a> {
+    pub state: &'a State,
+    pub cluster: &'a Cluster,
+    pub policy: &'a Policy,
+    pub view: &'a ClusterView<'a>,
+    pub history: &'a History,
+    /// The facts of the members that answered recently, and since the last recovery or operation.
+    pub fresh: BTreeMap<ServerId, Arc<ServerFacts>>,
+    answering: OnceCell<BTreeMap<ServerId, ServerFacts>>,
+    problems: OnceCell<Ailing>,
+}
+
+impl<'a> Context<'a> {
+    pub fn new(state: &'a State, view: &'a ClusterView<'a>, history: &'a History) -> Self {
+        let is_fresh = |at_ms: u64| at_ms >= view.changed_ms && view.now_ms.saturating_sub(at_ms) <= FRESH_MS;
+        let fresh = view.answered().filter(|(_, seen)| seen.answered_ms.is_some_and(is_fresh));
+        Self {
+            state,
+            cluster: view.cluster,
+            policy: state.policy_of(&view.cluster.id),
+            view,
+            history,
+            fresh: fresh.filter_map(|(server, seen)| Some((server.clone(), seen.facts.clone()?))).collect(),
+            answering: OnceCell::new(),
+            problems: OnceCell::new(),
+        }
+    }
+
+    /// Returns whether automatic repairs are allowed in this cluster.
+    pub fn may_repair(&self) -> bool {
+        self.state.feature_level >= OPERATIONS_LEVEL
+            && self.state.recoveries_switch.enabled
+            && self.cluster.recoveries.enabled
+            && !self.state.maintenance.contains_key(&self.cluster.id)
+    }
+
+    /// Returns the desired state if it can be compared with the facts: the group has one, no running operation is about
+    /// to change it, and the facts show the result of the last one.
+    pub fn desired(&self) -> Option<&'a Desired> {
+        let changes_settings = |job: &Job| {
+            let Deed::Tend { chore, .. } = &job.deed else { return false };
+            matches!(
+                chore,
+                Chore::Acknowledge { .. }
+                    | Chore::WaitForAcks { .. }
+                    | Chore::WaitForAcksBestEffort { .. }
+                    | Chore::ReadOnly { .. }
+                    | Chore::Pair { .. }
+                    | Chore::Unpair { .. }
+            )
+        };
+        let open = || self.state.open_operations(&self.cluster.id);
+        // The observer learns a moment after the log that an operation has ended.
+        let has_ended =
+            |server: &ServerId| open().all(|operation| operation.holds().all(|held| held != server));
+        let is_comparable = self.state.feature_level >= DESIRED_STATE_LEVEL
+            && !self.view.is_settling
+            && !self.view.moving.iter().any(has_ended)
+            && !open().flat_map(|operation| operation.stages.iter().flatten()).any(changes_settings);
+        is_comparable.then_some(&self.cluster.desired)
+    }
+
+    /// Returns the primary with its fresh facts.
+    pub fn primary(&self) -> Option<(&'a Member, &ServerFacts)> {
+        let primary = self.cluster.primary_member()?;
+        Some((primary, self.fresh.get(&primary.server)?))
+    }
+
+    /// Returns the members that have fresh facts, with those facts.
+    pub fn members(&self) -> impl Iterator<Item = (&'a Member, &ServerFacts)> {
+        self.cluster.members.values().filter_map(|member| Some((member, &**self.fresh.get(&member.server)?)))
+    }
+
+    pub fn is_primary(&self, server: &ServerId) -> bool {
+        self.cluster.primary.as_ref() == Some(server)
+    }
+
+    pub fn observation(&self, server: &ServerId) -> Option<&'a Observation> {
+        self.view.observations.get(server)
+    }
+
+    /// Returns the facts of the members that answered their last probe, however long ago.
+    pub fn answering(&self) -> &BTreeMap<ServerId, ServerFacts> {
+        self.answering.get_or_init(|| self.view.answering())
+    }
+
+    /// Returns the topology for planning an operation.
+    pub fn fleet(&self) -> Fleet<'_> {
+        Fleet::new(self.cluster, self.answering()).by(self.state)
+    }
+
+    /// Returns the input of the problem analysis.
+    pub fn analysis(&self) -> View<'a> {
+        View {
+            cluster: self.cluster,
+            observations: self.view.observations,
+            policy: self.policy,
+            downtimes: &self.state.downtimes,
+            orders: &self.state.orders,
+            now_ms: self.view.now_ms,
+            urgent_round_done_ms: None,
+            recoveries_running: self.view.is_settling,
+            moving: self.view.moving,
+        }
+    }
+
+    /// Returns the servers on which the leader itself sees a repairable problem with this code.
+    pub fn sees(&self, code: Code) -> impl Iterator<Item = &ServerId> {
+        let problems = self.problems.get_or_init(|| ailing::seen(&self.analysis()));
+        problems.iter().filter(move |(seen, _)| *seen == code).map(|(_, server)| server)
+    }
+
+    /// Returns the task that asks the other nodes for the problems they see in this cluster.
+    pub fn ask_nodes(&self) -> Task {
+        Task::AskProblems(vec![self.cluster.id.clone()])
+    }
+
+    /// Returns the problems with this code that a majority of the voters sees, the leader among them (P2).
+    pub fn agreed(&self, code: Code, response: &Response) -> Vec<Agreement> {
+        let Response::Problems(others) = response else { return Vec::new() };
+        let agreement = |subject: &ServerId| {
+            let seeing = others.iter().filter(|(_, seen)| seen.contains(&(code, subject.clone())));
+            let nodes = seeing.map(|(node, _)| *node).chain([self.view.node]);
+            Agreement {
+                code,
+                subject: subject.clone(),
+                nodes: nodes.filter(|node| self.state.voters.contains_key(node)).collect(),
+            }
+        };
+        self.sees(code)
+            .map(agreement)
+            .filter(|agreed| agreed.nodes.len() >= majority(self.state.voters.len()))
+            .collect()
+    }
+
+    /// Returns an automatic operation. A server that fails in it does not hold the others back.
+    pub fn repair(&self, (plan, description): (Plan, String), agreed: Vec<Agreement>) -> StartOperation {
+        let agreed = if self.state.feature_level >= AGREEMENT_LEVEL { agreed } else { Vec::new() };
+        StartOperation { each: true, agreed, ..plan.into_operation(self.cluster, description) }
+    }
+
+    /// Returns the task that starts an automatic operation of these jobs.
+    pub fn repair_with(&self, jobs: Vec<Job>, description: String, agreed: Vec<Agreement>) -> Task {
+        let plan = Plan { stages: vec![jobs], ..Plan::default() };
+        self.repair((plan, description), agreed).into()
+    }
+
+    /// Returns the task that runs one action on a member, outside any operation.
+    pub fn run(&self, member: &Member, action: Action, then: AfterStep) -> Task {
+        let (cluster, server) = (self.cluster.id.clone(), member.server.clone());
+        let warrant = match self.is_primary(&server) {
+            true => Warrant::Primary(cluster, server),
+            false => Warrant::Replica(cluster, server),
+        };
+        Task::Run { warrant, step: Step::new(member.target(), action), timeout_ms: STEP_TIMEOUT_MS, then }
+    }
+
+    /// Returns a version that changes when the primary changes or a member comes, goes or restarts. A repair that has
+    /// failed is worth another try at once then.
+    pub fn situation(&self) -> String {
+        let run = |seen: &Observation| seen.boot.map(|boot| boot.started_at_s);
+        let runs: Vec<_> = self.view.answered().map(|(server, seen)| (server, run(seen))).collect();
+        format!("{} {runs:?}", self.cluster.epoch)
+    }
+}
+
+impl From<StartOperation> for Task {
+    fn from(start: StartOperation) -> Self {
+        Self::Propose(Change::StartOperation(Box::new(start)))
+    }
+}
+
+/// Returns the job that runs `chore` on a server and is never rolled back.
+pub(super) fn job(server: &ServerId, chore: Chore) -> Job {
+    Job { server: server.clone(), deed: Deed::Tend { chore, back: None } }
+}

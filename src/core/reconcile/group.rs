@@ -1,0 +1,119 @@
+//! Rules about the group as a whole.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    context::GroupContext,
+    intent::{Response, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        agreement::majority,
+        analysis::Code,
+        plan::outage::{self, Site},
+        replicated::{
+            Change, EventKind,
+            state::{FEATURE_LEVEL, MARKS_LEVEL},
+        },
+        structure::Member,
+    },
+    model::server::ClusterId,
+};
+
+/// Finds that this build understands more than the group's feature level allows.
+pub(super) fn old_level(cx: &GroupContext<'_>) -> Vec<Finding> {
+    (cx.state.feature_level < FEATURE_LEVEL).then(|| Finding::new(Task::AskLevels)).into_iter().collect()
+}
+
+/// Raises the level to the lowest that the voters understand. Every voter must have answered.
+pub(super) fn raise_level(cx: &GroupContext<'_>, _subject: &str, response: Response) -> Option<Task> {
+    let Response::Levels(mut levels) = response else { return None };
+    levels.insert(cx.view.node, FEATURE_LEVEL);
+    let lowest = cx.view.voters.iter().map(|node| levels.get(node).copied()).min().flatten();
+    Some(match lowest.filter(|level| *level > cx.state.feature_level) {
+        Some(level) => Task::Propose(Change::RaiseFeatureLevel { level }),
+        None => Task::Fail("a voter runs an older release or does not answer".into()),
+    })
+}
+
+/// Finds a group that adopted its clusters before it could have an id. An empty change of a cluster gives it one.
+pub(super) fn no_id(cx: &GroupContext<'_>) -> Vec<Finding> {
+    if cx.state.group_id.is_some() || cx.state.feature_level < MARKS_LEVEL {
+        return Vec::new();
+    }
+    let change = cx.state.clusters.values().find(|cluster| cluster.slot.is_none()).map(|cluster| {
+        Change::UpdateMembers {
+            cluster: cluster.id.clone(),
+            generation: cluster.generation,
+            members: Vec::new(),
+            why: "this group of nodes has an id of its own from now on".to_owned(),
+        }
+    });
+    change.map(|change| Finding::new(Task::Propose(change))).into_iter().collect()
+}
+
+/// Finds that a block, downtime or backoff is over. Log time advances only with entries, so an empty one is proposed.
+pub(super) fn expiry(cx: &GroupContext<'_>) -> Vec<Finding> {
+    let due =
+        cx.state.next_expiry().filter(|at_ms| cx.view.log_now_ms.is_some_and(|now_ms| now_ms >= *at_ms));
+    due.map(|at_ms| Finding::new(Task::Propose(Change::Tick)).version(at_ms)).into_iter().collect()
+}
+
+fn by_datacenter<'a>(cx: &GroupContext<'a>) -> BTreeMap<String, Vec<(&'a ClusterId, &'a Member)>> {
+    let mut all: BTreeMap<String, Vec<_>> = BTreeMap::new();
+    for cluster in cx.state.clusters.values() {
+        for member in cluster.members.values() {
+            if let Some(name) = outage::datacenter_of(cx.state, member) {
+                all.entry(name).or_default().push((&cluster.id, member));
+            }
+        }
+    }
+    all
+}
+
+fn alert(text: String) -> Task {
+    Task::Propose(Change::Note { kind: EventKind::Alert, cluster: None, server: None, text })
+}
+
+/// Finds datacenters of which the leader reaches no server, and those that were reported lost and answer again.
+pub(super) fn datacenters(cx: &GroupContext<'_>) -> Vec<Finding> {
+    let all = by_datacenter(cx);
+    let reported = if all.is_empty() { BTreeSet::new() } else { outage::told(cx.state) };
+    let finding = |(name, members): (String, Vec<(&ClusterId, &Member)>)| {
+        let servers = members
+            .iter()
+            .map(|(_, member)| (member.address.to_string(), !cx.unreachable.contains(&member.server)));
+        let site = Site { servers: servers.collect(), nodes: BTreeMap::new() };
+        let clusters: BTreeSet<&ClusterId> = members.iter().map(|(cluster, _)| *cluster).collect();
+        let task = match (site.answers(), reported.contains(&name)) {
+            (true, true) => alert(outage::back(&name, &site)),
+            (false, false) => Task::AskProblems(clusters.into_iter().cloned().collect()),
+            _ => return None,
+        };
+        Some(Finding::new(task).about(name).version(site.answers()))
+    };
+    all.into_iter().filter_map(finding).collect()
+}
+
+/// Reports a datacenter as lost if a majority of the voters reaches none of its servers, and none of its nodes answers.
+pub(super) fn confirm_outage(cx: &GroupContext<'_>, name: &str, response: Response) -> Option<Task> {
+    let Response::Problems(others) = response else { return None };
+    let is_away = |member: &Member| {
+        let problem = (Code::UnreachableReplica, member.server.clone());
+        let agrees = |node: &&u64| {
+            **node == cx.view.node || others.get(node).is_some_and(|seen| seen.contains(&problem))
+        };
+        cx.view.voters.iter().filter(agrees).count() >= majority(cx.view.voters.len())
+    };
+    let nodes = cx.view.datacenters.iter().filter(|(_, datacenter)| *datacenter == name);
+    let site = Site {
+        servers: by_datacenter(cx)
+            .get(name)?
+            .iter()
+            .map(|(_, member)| (member.address.to_string(), !is_away(member)))
+            .collect(),
+        nodes: nodes.map(|(node, _)| (*node, *node == cx.view.node || others.contains_key(node))).collect(),
+    };
+    site.is_lost().then(|| alert(outage::lost(name, &site)))
+}

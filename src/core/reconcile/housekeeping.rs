@@ -1,0 +1,208 @@
+//! Routine work on the servers that repairs nothing.
+
+use super::{
+    context::Context,
+    intent::{AfterStep, Response, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        operation::warrant::Warrant,
+        plan::{events, write_probe},
+        replicated::{Change, Ending, state::DESIRED_STATE_LEVEL},
+        step::{Action, Chore, Step},
+        structure::{
+            Member,
+            care::{self, Care},
+        },
+    },
+    model::{
+        claim::Claim,
+        facts::{Receiver, ServerFacts},
+    },
+};
+
+/// Finds members on which earlier leaders may still have sessions. Any step that touches a receiver must first see those gone,
+/// once in a term; doing it now keeps that off the failover path.
+pub(super) fn stale_sessions(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |member: &Member| {
+        let warrant = Warrant::Member(cx.cluster.id.clone(), member.server.clone());
+        let step = Step::new(member.target(), Action::KillPredecessors);
+        Finding::new(Task::Run { warrant, step, timeout_ms: 1_000, then: AfterStep::Nothing })
+            .about(&member.server)
+    };
+    cx.cluster
+        .members
+        .values()
+        .filter(|member| cx.state.order_of(&member.server).is_none())
+        .map(finding)
+        .collect()
+}
+
+/// Finds that the scheduled events have not followed the last change of the primary yet. The recovery's record gets the outcome.
+pub(super) fn events(cx: &Context<'_>) -> Vec<Finding> {
+    let finding =
+        events::to_move(cx.state, cx.cluster, |server| cx.observation(server)).and_then(|planned| {
+            let recovery = planned.recovery;
+            let task = match &planned.read_first {
+                Some(old_primary) => Task::Read(vec![vec![old_primary.address.clone()]]),
+                None => enable_events(cx, planned)?,
+            };
+            Some(Finding::new(task).version(recovery))
+        });
+    finding.into_iter().collect()
+}
+
+/// Continues after a switchover with the events as the old primary has them now.
+pub(super) fn events_of_old_primary(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+    let mut planned = events::to_move(cx.state, cx.cluster, |server| cx.observation(server))?;
+    if let Some(Ok(facts)) =
+        planned.read_first.as_ref().and_then(|old_primary| response.facts_at(&old_primary.address))
+    {
+        planned.use_final_reading(facts);
+    }
+    enable_events(cx, planned)
+}
+
+fn enable_events(cx: &Context<'_>, events::Move { recovery, events, .. }: events::Move) -> Option<Task> {
+    let step = Step::new(cx.cluster.primary_member()?.target(), Action::EnableEvents { events });
+    Some(Task::Run {
+        warrant: Warrant::Promoted(recovery),
+        step,
+        timeout_ms: 10_000,
+        then: AfterStep::RecordIn(recovery),
+    })
+}
+
+/// Finds a primary that still has the channel from its predecessor, because a backup's lock or a missing grant kept its
+/// promotion from removing it. After a restart it would replicate from there again.
+pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
+    let found = cx.primary().filter(|(_, facts)| !facts.channels.is_empty()).and_then(|(primary, facts)| {
+        let promotion = cx.state.recoveries.values().rev().find(|recovery| {
+            recovery.cluster == cx.cluster.id
+                && recovery.ending == Some(Ending::Succeeded)
+                && recovery.epoch + 1 == cx.cluster.epoch
+        })?;
+        let decision =
+            promotion.decision.as_ref().filter(|decision| decision.candidate.server == primary.server)?;
+        let old = &promotion.old_primary;
+        let left = facts.channels.iter().find(|channel| {
+            channel.name.eq_ignore_ascii_case(&decision.channel)
+                && channel.receiver == Receiver::Stopped
+                && channel.is_from(&old.identity, &old.address)
+        })?;
+        // The channel of a pair is wanted, and an operation may be setting it up.
+        (!cx.view.moving.contains(&primary.server)).then_some(())?;
+        let step = Step::new(
+            primary.target(),
+            Action::Detach { channel: left.name.clone(), until: decision.must_hold.clone() },
+        );
+        let task = Task::Run {
+            warrant: Warrant::Promoted(promotion.id),
+            step,
+            timeout_ms: 2_000,
+            then: AfterStep::Nothing,
+        };
+        Some(Finding::new(task).version(promotion.id))
+    });
+    found.into_iter().collect()
+}
+
+/// Returns the primary, this group's ownership marker for it, and what the markers on the primary say.
+fn ownership<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts, Claim, Care)> {
+    let (primary, facts) = cx.primary()?;
+    let own = cx.state.own_claim(&cx.cluster.id)?;
+    let care = care::of(&own.group, &cx.cluster.id, facts.claims.as_ref()?);
+    Some((primary, facts, own, care))
+}
+
+/// Finds a primary that lacks this group's ownership marker and can commit it now.
+pub(super) fn unmarked(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((primary, facts, own, Care::Unmarked)) = ownership(cx) else { return Vec::new() };
+    // A commit that nobody can acknowledge would hang with its locks, and a replication group manages its own members.
+    let semi = &facts.semi_sync;
+    let would_hang =
+        semi.source_status == Some(true) && semi.source_clients < semi.source_wait_for.or(Some(1));
+    if !facts.writable() || would_hang || facts.alliance.is_some() {
+        return Vec::new();
+    }
+    vec![Finding::new(cx.run(
+        primary,
+        Action::Mark { claim: Some(own), instead_of: Vec::new() },
+        AfterStep::Refresh,
+    ))]
+}
+
+/// Finds another group's ownership marker in the place of this group's. The inventory may be a minute old, so the primary is read.
+pub(super) fn foreign_marker(cx: &Context<'_>) -> Vec<Finding> {
+    match ownership(cx) {
+        Some((primary, _, _, Care::Anothers(_))) if cx.cluster.recoveries.enabled => {
+            vec![Finding::new(Task::Read(vec![vec![primary.address.clone()]]))]
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Disables recoveries if the other group's marker is still there: two groups that both fail over would make two primaries.
+pub(super) fn yield_cluster(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+    let (primary, _, own, Care::Anothers(other)) = ownership(cx)? else { return None };
+    let facts = response
+        .facts_at(&primary.address)?
+        .as_ref()
+        .ok()
+        .filter(|facts| primary.identity.matches(&facts.identity));
+    let mut claims = facts.into_iter().flat_map(|facts| facts.claims.iter().flatten());
+    let Some(other) = claims.find(|claim| claim.is(&other)) else {
+        return Some(Task::Refresh(vec![primary.server.clone()]));
+    };
+    let why = format!(
+        "{} is marked as another group's ({}; group {}): that one recovers it. `quorate forget {}` ends the care of \
+         this group, {}; `quorate take-over {}` takes it back",
+        primary.address,
+        other.says,
+        other.group,
+        cx.cluster.name(),
+        own.group,
+        primary.address
+    );
+    Some(Task::Propose(Change::SetRecoveries { cluster: Some(cx.cluster.id.clone()), enabled: false, why }))
+}
+
+/// Finds a primary that belongs to Group Replication or Galera. That group elects its own primary, so recoveries are disabled.
+pub(super) fn replication_group(cx: &Context<'_>) -> Vec<Finding> {
+    let found = cx.primary().filter(|_| cx.cluster.recoveries.enabled).and_then(|(primary, facts)| {
+        let why = care::left_to(facts.alliance.as_ref()?, primary);
+        Some(Change::SetRecoveries { cluster: Some(cx.cluster.id.clone()), enabled: false, why })
+    });
+    found.map(|change| Finding::new(Task::Propose(change))).into_iter().collect()
+}
+
+/// Finds a primary that needs Pseudo-GTID markers, because policy asks for them and a replica replicates by file and position.
+pub(super) fn pseudo_gtid(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((primary, _)) = cx.primary().filter(|_| cx.policy.binlog_marks_ms > 0) else {
+        return Vec::new();
+    };
+    let facts = cx.view.observations.values().filter_map(|seen| seen.facts.as_ref());
+    if facts.flat_map(|facts| &facts.channels).all(|channel| channel.by_gtid) {
+        return Vec::new();
+    }
+    // Only one leader has this term, and its clock does not go back.
+    let group = cx.state.group_id.as_deref().unwrap_or_default();
+    let name = format!("{group}_{:x}_{:x}", cx.view.term, cx.view.now_ms);
+    vec![
+        Finding::new(cx.run(primary, Action::Tend(Chore::Mark { name }), AfterStep::Nothing))
+            .every(cx.policy.binlog_marks_ms),
+    ]
+}
+
+/// Finds an idle primary, on which only a write of Quorate's own can show that commits have stalled.
+pub(super) fn write_probe(cx: &Context<'_>) -> Vec<Finding> {
+    let interval_ms = cx.policy.write_probe_interval_ms;
+    let is_on = interval_ms > 0 && cx.state.feature_level >= DESIRED_STATE_LEVEL;
+    let primary = cx.primary().filter(|_| is_on && write_probe::is_wanted(&cx.analysis()));
+    let finding = |(primary, _)| {
+        let task = cx.run(primary, Action::Tend(Chore::WriteProbe), AfterStep::Nothing);
+        Finding::new(task).version(cx.cluster.epoch).every(interval_ms)
+    };
+    primary.map(finding).into_iter().collect()
+}

@@ -1,0 +1,147 @@
+//! What the reconciler asks the runner to do, and what the runner reports back.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    core::{
+        analysis::ailing::Ailing,
+        operation::warrant::Warrant,
+        refusal::{GENERATION, Refusal},
+        replicated::{Change, command::StartRecovery},
+        step::Step,
+        structure::{Target, orders::StandingOrder},
+    },
+    model::{
+        address::Address,
+        facts::ServerFacts,
+        server::{ClusterId, ServerId},
+    },
+};
+
+/// Identifies one subject of one rule. At most one intent for a key runs at a time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Key {
+    /// `None` for a rule about the whole group.
+    pub cluster: Option<ClusterId>,
+    /// The name of the rule.
+    pub rule: &'static str,
+    /// What the rule found, usually a server; empty if a cluster has only one such finding.
+    pub subject: String,
+}
+
+/// One thing to do now.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Intent {
+    /// The key under which the outcome is reported.
+    pub key: Key,
+    /// The work.
+    pub task: Task,
+}
+
+/// The work of an intent.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Task {
+    /// Propose a change to the log.
+    Propose(Change),
+    /// Start a switchover.
+    Switchover(Box<StartRecovery>),
+    /// Run one step on a server.
+    Run {
+        /// What in the log allows the step.
+        warrant: Warrant,
+        /// The server and the action.
+        step: Step,
+        /// The timeout of the step.
+        timeout_ms: u64,
+        /// What to do once the step has ended.
+        then: AfterStep,
+    },
+    /// Compare a fenced server with the primary, then rejoin or quarantine it.
+    Rejoin {
+        /// The standing order about the server.
+        order: StandingOrder,
+        /// The primary.
+        primary: Target,
+    },
+    /// Probe all servers of the cluster now, and read a full inventory of these.
+    Refresh(Vec<ServerId>),
+    /// Read servers over new connections: the batches one after another, the servers of a batch in parallel.
+    Read(Vec<Vec<Address>>),
+    /// Run an operator's query on servers.
+    Query {
+        /// The servers.
+        addresses: Vec<Address>,
+        /// The statement.
+        sql: String,
+    },
+    /// Ask the other nodes which problems they see in these clusters.
+    AskProblems(Vec<ClusterId>),
+    /// Ask the other voters which feature level they understand.
+    AskLevels,
+    /// The rule applies but cannot act, for this reason. It counts as a failed attempt.
+    Fail(String),
+}
+
+/// What the runner does after a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AfterStep {
+    /// Nothing.
+    Nothing,
+    /// Probe the cluster and read the server's inventory, so that the result is seen soon.
+    Refresh,
+    /// Add the step's outcome to the record of this recovery.
+    RecordIn(u64),
+}
+
+/// The result of a task that only reads. The rule that asked for it continues with it.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Response {
+    /// The result of [`Task::Read`].
+    Facts {
+        /// The facts of each server, or why it could not be read.
+        read: BTreeMap<Address, Result<ServerFacts, String>>,
+        /// A random name, for a new member that has no UUID.
+        unique: String,
+    },
+    /// The first row that each server returned to [`Task::Query`], or its error.
+    Rows(BTreeMap<Address, Result<Vec<Option<String>>, String>>),
+    /// The problems that each other node reported. A node that did not answer is missing.
+    Problems(BTreeMap<u64, Ailing>),
+    /// The feature level of each other voter that answered.
+    Levels(BTreeMap<u64, u32>),
+}
+
+impl Response {
+    /// Returns what was read at an address.
+    pub(super) fn facts_at(&self, address: &Address) -> Option<&Result<ServerFacts, String>> {
+        match self {
+            Self::Facts { read, .. } => read.get(address),
+            _ => None,
+        }
+    }
+}
+
+/// How an intent ended.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Outcome {
+    /// The task was carried out.
+    Done,
+    /// The task read something.
+    Answered(Response),
+    /// Something passing stood in the way, such as another operation. The rule tries again soon and nothing is reported.
+    Postponed,
+    /// The log or a server refused the task, or it did not work.
+    Failed(String),
+}
+
+impl From<Refusal> for Outcome {
+    fn from(refusal: Refusal) -> Self {
+        match &refusal {
+            Refusal::SlotHeld { .. } | Refusal::Held { .. } => Self::Postponed,
+            Refusal::Outdated { what, .. } if what == GENERATION || what == "primary epoch" => {
+                Self::Postponed
+            }
+            _ => Self::Failed(refusal.to_string()),
+        }
+    }
+}

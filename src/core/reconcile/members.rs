@@ -1,0 +1,295 @@
+//! Keeps the record of a cluster's members current: their sources, versions, identities, addresses and datacenters.
+
+use std::collections::BTreeMap;
+
+use super::{
+    context::Context,
+    intent::{Response, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        analysis::observation::AttemptEnd,
+        replicated::{Change, EventKind},
+        structure::{
+            Cluster, Member, MemberState, care,
+            listing::{as_others_dial, is_listed, member_of},
+            recognise::{self, Answerer},
+        },
+    },
+    model::{
+        address::Address,
+        facts::{ListedReplica, Receiver, ServerFacts},
+        server::{Flavor, ServerId},
+        site::Site,
+        words::tame,
+    },
+};
+
+/// A member that has not answered for this long is looked for at other addresses.
+const MOVED_AFTER_MS: u64 = 10_000;
+/// The most listed addresses that are considered. A server's list of replicas may be arbitrarily long.
+const LISTED_MAX: usize = 1_000;
+/// The longest error text of a server that is kept.
+const ERROR_MAX: usize = 200;
+/// The words by which the alert about a failing `datacenter_query` is recognised among the events.
+const QUERY_FAILED: &str = "does not say where it stands (policy datacenter_query)";
+
+fn update(cx: &Context<'_>, members: Vec<Member>, why: String) -> Task {
+    let (cluster, generation) = (cx.cluster.id.clone(), cx.cluster.generation);
+    Task::Propose(Change::UpdateMembers { cluster, generation, members, why })
+}
+
+/// Returns the identity of the other server that answered the last probe at a member's address.
+fn stranger<'a>(cx: &Context<'a>, member: &Member) -> Option<&'a String> {
+    match &cx.observation(&member.server)?.last_attempt {
+        // An observation from before an operator confirmed that very server no longer counts.
+        Some((_, AttemptEnd::WrongIdentity { seen })) if *seen != member.identity.to_string() => Some(seen),
+        _ => None,
+    }
+}
+
+fn set_aside(cx: &Context<'_>, member: &Member, seen: &str) -> Option<Member> {
+    let state = MemberState::Changed { what: format!("bound to {}, now {seen}", member.identity) };
+    (member.state == MemberState::Normal && !cx.is_primary(&member.server))
+        .then(|| Member { state, ..member.clone() })
+}
+
+/// Finds members whose source, version or identity differs from the record.
+pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
+    let cluster = cx.cluster;
+    let differs = |member: &Member| {
+        let now = match (cx.fresh.get(&member.server), stranger(cx, member)) {
+            (Some(facts), _) => as_observed(cx, member, facts),
+            // A MariaDB server is read first: it may be the same one with another network card.
+            (None, Some(seen)) if cluster.flavor == Flavor::MySql => set_aside(cx, member, seen)?,
+            (None, _) => return None,
+        };
+        (now != *member).then(|| (describe(cluster, member, &now), now))
+    };
+    let (why, members): (Vec<String>, Vec<Member>) = cluster.members.values().filter_map(differs).unzip();
+    if members.is_empty() {
+        return Vec::new();
+    }
+    vec![Finding::new(update(cx, members, why.join("; "))).version(cluster.generation)]
+}
+
+fn as_observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Member {
+    // A stopped channel that was not removed yet does not make the primary a replica.
+    let channel = cx.cluster.channel_of(member, facts);
+    let channel =
+        channel.filter(|channel| !cx.is_primary(&member.server) || channel.receiver != Receiver::Stopped);
+    let source =
+        channel.and_then(|channel| cx.cluster.source_of(channel)).map(|source| source.server.clone());
+    Member {
+        source: source.or(member.source.clone().filter(|_| channel.is_some())),
+        channel: channel.map_or_else(|| member.channel.clone(), |channel| channel.name.clone()),
+        channels: channel.map_or(0, |_| facts.channels.len() as u32),
+        version: facts.version.text.clone(),
+        identity: facts.identity.clone(),
+        ..member.clone()
+    }
+}
+
+fn describe(cluster: &Cluster, before: &Member, now: &Member) -> String {
+    let name = |source: &Option<ServerId>| {
+        let address = source.as_ref().and_then(|s| cluster.members.get(s)).map(|m| m.address.to_string());
+        address.unwrap_or_else(|| "nobody in the cluster".into())
+    };
+    let address = &now.address;
+    if before.state != now.state {
+        return format!("ANOTHER SERVER answers at {address}: {:?}", now.state);
+    }
+    if before.identity != now.identity {
+        return format!("{address} is known by what it holds: {}, before {}", now.identity, before.identity);
+    }
+    if before.source != now.source {
+        return format!("{address} replicates from {} (before: {})", name(&now.source), name(&before.source));
+    }
+    if before.channels != now.channels {
+        return format!("{address} has {} sources", now.channels);
+    }
+    format!("{address} runs {}", now.version)
+}
+
+/// Finds MariaDB members at whose address a server with another identity answers.
+pub(super) fn other_identity(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |member: &Member| {
+        let version = (stranger(cx, member)?, &member.state);
+        Some(
+            Finding::new(Task::Read(vec![vec![member.address.clone()]]))
+                .about(&member.server)
+                .version(version),
+        )
+    };
+    cx.cluster.members.values().filter(|_| cx.cluster.flavor == Flavor::MariaDb).filter_map(finding).collect()
+}
+
+/// Binds the member to its new identity if its data shows that it is the same server. Otherwise sets it aside.
+pub(super) fn recognise(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
+    let member = cx.cluster.members.get(&ServerId(subject.to_owned()))?;
+    let facts = response.facts_at(&member.address)?.as_ref().ok();
+    let is_same = |facts: &&ServerFacts| {
+        recognise::of_cluster(&cx.cluster.id, &member.identity, facts) == Answerer::Moved
+    };
+    let now = match facts.filter(is_same) {
+        Some(facts) => Some(Member { identity: facts.identity.clone(), ..member.clone() }),
+        None => set_aside(cx, member, stranger(cx, member)?),
+    };
+    match now {
+        Some(now) => Some(update(cx, vec![now.clone()], describe(cx.cluster, member, &now))),
+        None => facts.map(|_| Task::Fail(format!("another server answers at {}", member.address))),
+    }
+}
+
+/// A replica that a member lists at an address that is not on record.
+struct Listed<'a> {
+    entry: &'a ListedReplica,
+    address: Address,
+    source: &'a Member,
+    source_facts: &'a ServerFacts,
+    /// The member with this identity, if it stopped answering at its recorded address.
+    moved: Option<&'a Member>,
+}
+
+fn all_listed<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Listed<'a>> {
+    let entries = cx
+        .members()
+        .flat_map(|(source, facts)| facts.replicas.iter().flatten().map(move |entry| (source, facts, entry)));
+    let listed = entries.filter_map(move |(source, source_facts, entry)| {
+        let has_identity = |member: &&Member| match &entry.server_uuid {
+            Some(uuid) => member.identity.server_uuid.as_ref() == Some(uuid),
+            None => member.identity.server_id == entry.server_id,
+        };
+        let moved = cx.cluster.members.values().find(has_identity);
+        let is_wanted = match moved {
+            Some(member) => is_away(cx, member),
+            None => {
+                let is_elsewhere = |uuid: &String| cx.state.cluster_of(&ServerId(uuid.clone())).is_some();
+                cx.cluster.members.values().all(|member| member.identity.server_id != entry.server_id)
+                    && !entry.server_uuid.as_ref().is_some_and(is_elsewhere)
+            }
+        };
+        let address = as_others_dial(entry.address.as_ref().filter(|_| is_wanted)?, &source.address);
+        cx.state.member_at(&address).is_none().then_some(Listed {
+            entry,
+            address,
+            source,
+            source_facts,
+            moved,
+        })
+    });
+    listed.take(LISTED_MAX)
+}
+
+fn is_away(cx: &Context<'_>, member: &Member) -> bool {
+    cx.observation(&member.server).is_some_and(|seen| {
+        let has_failed = seen.last_attempt.as_ref().is_some_and(|(_, end)| *end != AttemptEnd::Answered);
+        let since_ms = seen.answered_ms.or(seen.watched_since_ms);
+        has_failed && since_ms.is_some_and(|at_ms| cx.view.now_ms.saturating_sub(at_ms) >= MOVED_AFTER_MS)
+    })
+}
+
+/// Finds listed replicas that are new, or that are members at a new address. Each is read before the list is trusted.
+pub(super) fn listed(cx: &Context<'_>) -> Vec<Finding> {
+    let addresses: std::collections::BTreeSet<Address> =
+        all_listed(cx).map(|listed| listed.address).collect();
+    addresses
+        .into_iter()
+        .map(|address| Finding::new(Task::Read(vec![vec![address.clone()]])).about(address))
+        .collect()
+}
+
+/// Records the server that answered at a listed address, if it is the listed one and replicates from the member that lists it.
+pub(super) fn adopt(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
+    let listed = all_listed(cx).find(|listed| listed.address.to_string() == subject)?;
+    let Response::Facts { read, unique } = response else { return None };
+    let adopted =
+        read.get(&listed.address)?.as_ref().map_err(String::clone).and_then(|facts| match listed.moved {
+            Some(member) => at_new_address(cx, member, &listed.address, facts),
+            None => newcomer(cx, &listed, facts, unique),
+        });
+    Some(adopted.unwrap_or_else(|why| Task::Fail(format!("{}: {why}", listed.address))))
+}
+
+fn at_new_address(
+    cx: &Context<'_>,
+    member: &Member,
+    address: &Address,
+    facts: &ServerFacts,
+) -> Result<Task, String> {
+    let is_same = recognise::of_cluster(&cx.cluster.id, &member.identity, facts) != Answerer::Another
+        && facts.channels.iter().any(|channel| cx.cluster.source_of(channel).is_some());
+    if !is_same {
+        return Err(format!("it is not the server that was at {}", member.address));
+    }
+    let now = Member { identity: facts.identity.clone(), address: address.clone(), ..member.clone() };
+    Ok(update(cx, vec![now], format!("{} is at {address} now", member.address)))
+}
+
+fn newcomer(
+    cx: &Context<'_>,
+    listed: &Listed<'_>,
+    facts: &ServerFacts,
+    unique: String,
+) -> Result<Task, String> {
+    let Listed { entry, address, source, source_facts, .. } = listed;
+    if !is_listed(entry, facts) {
+        return Err(format!("{} answers there, and server_id {} is listed", facts.identity, entry.server_id));
+    }
+    // A marker that came by replication says nothing about the replica.
+    let replicated = source_facts.claims.as_deref().unwrap_or_default();
+    let own_group = cx.state.group_id.as_deref().unwrap_or_default();
+    let mut foreign = care::others(own_group, facts.claims.as_deref().unwrap_or_default());
+    if let Some(claim) =
+        foreign.find(|claim| claim.is_mark() && !replicated.iter().any(|known| known.is(claim)))
+    {
+        return Err(format!("another group of nodes manages it: {} (group {})", claim.says, claim.group));
+    }
+    let Some(channel) = facts.channel_from(&source_facts.identity, &source.address, "") else {
+        return Err(format!("it does not replicate from {}, which lists it", source.address));
+    };
+    let member = member_of(address, facts, cx.state.datacenter_of(address), || unique.clone());
+    if cx.state.cluster_of(&member.server).is_some() {
+        return Err("it is already a member at another address".into());
+    }
+    let member = Member { source: Some(source.server.clone()), channel: channel.name.clone(), ..member };
+    Ok(update(cx, vec![member], format!("new replica {address}")))
+}
+
+/// Finds that policy has a query for the servers' datacenters. It runs for a new member at once, and then with each inventory.
+pub(super) fn datacenters(cx: &Context<'_>) -> Vec<Finding> {
+    let Some(sql) = cx.policy.datacenter_query.clone() else { return Vec::new() };
+    // A binlog server answers any query with the query's text.
+    let asked = cx.cluster.members.values().filter(|member| !member.is_binlog_server());
+    let addresses: Vec<Address> = asked.map(|member| member.address.clone()).collect();
+    let task = Task::Query { addresses, sql };
+    vec![Finding::new(task.clone()).version(task).every(cx.policy.inventory_interval_ms)]
+}
+
+/// Records the answers that are new. A server that does not answer keeps its last datacenter.
+pub(super) fn record_datacenters(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+    let Response::Rows(rows) = response else { return None };
+    let (mut sites, mut failure) = (BTreeMap::new(), None);
+    for (address, row) in rows {
+        let (member, known) = (cx.cluster.member_at(&address)?, cx.state.sites.get(&address.to_string()));
+        match row.and_then(|row| Site::read(&row)) {
+            Ok(site) if known != Some(&site) => drop(sites.insert(member.server.clone(), site)),
+            Err(why) if known.is_none() => failure = failure.or(Some((address, why))),
+            _ => {}
+        }
+    }
+    if !sites.is_empty() {
+        return Some(Task::Propose(Change::RecordSites { sites }));
+    }
+    // A wrong query fails on every server, so there is one alert for each change of the policy.
+    let mut since_policy = cx.state.audit.iter().rev().take_while(|entry| entry.kind != EventKind::Policy);
+    let (address, why) = failure.filter(|_| !since_policy.any(|entry| entry.text.contains(QUERY_FAILED)))?;
+    let text = format!("{address} {QUERY_FAILED}: {}", tame(&why, ERROR_MAX));
+    Some(Task::Propose(Change::Note {
+        kind: EventKind::Alert,
+        cluster: None,
+        server: Some(address.to_string()),
+        text,
+    }))
+}

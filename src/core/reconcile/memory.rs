@@ -1,0 +1,201 @@
+//! Everything that the reconciler remembers during one term. It is dropped when leadership changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    ClusterView,
+    intent::{Key, Outcome, Response, Task},
+    rules::{Finding, Pacing, Report},
+};
+use crate::{
+    core::{
+        analysis::{ailing::is_unreachable, observation::AttemptEnd},
+        plan::starved::Waiting,
+        replicated::State,
+    },
+    model::server::{ClusterId, ServerId},
+};
+
+/// The delay before a postponed task is tried again.
+const POSTPONE_MS: u64 = 200;
+/// The attempts for a subject are forgotten when the rule has not applied to it for this long after its backoff ended.
+const FORGET_AFTER_MS: u64 = 5_000;
+
+/// The reconciler's memory.
+#[derive(Debug, Default)]
+pub struct Memory {
+    clusters: BTreeMap<ClusterId, (History, Attempts)>,
+    group: Attempts,
+}
+
+/// A failure that has not been reported yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// Where to report it.
+    pub report: Report,
+    /// What was tried, and why it failed.
+    pub text: String,
+}
+
+impl Memory {
+    pub(super) fn of_cluster(&mut self, id: &ClusterId) -> (&mut History, &mut Attempts) {
+        let (history, attempts) = self.clusters.entry(id.clone()).or_default();
+        (history, attempts)
+    }
+
+    /// Returns the servers that this node cannot reach and the attempts of the group's rules. Forgets clusters that are gone.
+    pub(super) fn of_group(&mut self, state: &State) -> (BTreeSet<&ServerId>, &mut Attempts) {
+        self.clusters.retain(|id, _| state.clusters.contains_key(id));
+        (self.clusters.values().flat_map(|(history, _)| &history.unreachable).collect(), &mut self.group)
+    }
+
+    /// Records how an intent ended. Returns the failure if it is the first one for this subject.
+    pub fn finish(&mut self, key: &Key, outcome: Outcome, now_ms: u64) -> Option<Failure> {
+        let attempts = match &key.cluster {
+            Some(id) => &mut self.clusters.get_mut(id)?.1,
+            None => &mut self.group,
+        };
+        let (pacing, subjects) = attempts.0.get_mut(key.rule)?;
+        let attempt = subjects.get_mut(&key.subject)?;
+        attempt.is_running = false;
+        match outcome {
+            Outcome::Answered(response) => attempt.response = Some(response),
+            Outcome::Postponed => attempt.not_before_ms = now_ms + POSTPONE_MS,
+            Outcome::Done => match attempt.period_ms {
+                Some(period_ms) => {
+                    (attempt.count, attempt.not_before_ms) = (0, now_ms.saturating_add(period_ms))
+                }
+                // If the rule still applies afterwards, the task did not help, so success backs off too.
+                None => attempt.back_off(pacing, now_ms),
+            },
+            Outcome::Failed(why) => {
+                attempt.back_off(pacing, now_ms);
+                let is_news = !std::mem::replace(&mut attempt.is_reported, true);
+                return is_news.then(|| Failure {
+                    report: pacing.report,
+                    text: format!("cannot {}: {why}", pacing.name),
+                });
+            }
+        }
+        None
+    }
+}
+
+/// The attempts of each rule, by subject.
+#[derive(Debug, Default)]
+pub(super) struct Attempts(BTreeMap<&'static str, (Pacing, BTreeMap<String, Attempt>)>);
+
+#[derive(Debug, Default)]
+struct Attempt {
+    /// The [`Finding::version`] that the attempts were made for.
+    version: String,
+    /// Since when the rule has applied without interruption.
+    since_ms: Option<u64>,
+    period_ms: Option<u64>,
+    is_running: bool,
+    response: Option<Response>,
+    count: u32,
+    not_before_ms: u64,
+    is_reported: bool,
+}
+
+impl Attempt {
+    fn back_off(&mut self, pacing: &Pacing, now_ms: u64) {
+        let (first_ms, longest_ms) = pacing.backoff_ms;
+        let delay_ms = first_ms.saturating_mul(1 << self.count.min(16)).min(longest_ms);
+        self.count += 1;
+        self.not_before_ms = now_ms.saturating_add(delay_ms);
+    }
+}
+
+impl Attempts {
+    /// Returns the subjects of one rule whose tasks should start now. `resume` continues a subject whose reading has arrived.
+    pub(super) fn due(
+        &mut self,
+        pacing: &Pacing,
+        findings: Vec<Finding>,
+        resume: impl Fn(&str, Response) -> Option<Task>,
+        now_ms: u64,
+    ) -> Vec<(String, Task)> {
+        if findings.is_empty() && !self.0.contains_key(pacing.name) {
+            return Vec::new();
+        }
+        let (_, subjects) = self.0.entry(pacing.name).or_insert_with(|| (*pacing, BTreeMap::new()));
+        let found: BTreeSet<&String> = findings.iter().map(|finding| &finding.subject).collect();
+        subjects.retain(|subject, attempt| {
+            if found.contains(subject) {
+                return true;
+            }
+            (attempt.since_ms, attempt.response) = (None, None);
+            attempt.is_running || now_ms < attempt.not_before_ms.saturating_add(FORGET_AFTER_MS)
+        });
+        let mut running =
+            subjects.values().filter(|attempt| attempt.is_running || attempt.response.is_some()).count();
+        let mut due = Vec::new();
+        for Finding { subject, version, period_ms, task } in findings {
+            let attempt = subjects.entry(subject.clone()).or_default();
+            if attempt.is_running {
+                continue;
+            }
+            if attempt.version != version {
+                // A repair that was refused for a cause that remains is not reported again.
+                *attempt = Attempt { version, is_reported: attempt.is_reported, ..Attempt::default() };
+            }
+            attempt.period_ms = period_ms;
+            let has_lasted = now_ms - *attempt.since_ms.get_or_insert(now_ms) >= pacing.lasts_ms;
+            let task = match attempt.response.take() {
+                Some(response) => resume(&subject, response).or_else(|| {
+                    attempt.not_before_ms = now_ms.saturating_add(period_ms.unwrap_or(pacing.recheck_ms));
+                    None
+                }),
+                None if has_lasted && now_ms >= attempt.not_before_ms && running < pacing.at_once => {
+                    running += 1;
+                    Some(task)
+                }
+                None => None,
+            };
+            attempt.is_running = task.is_some();
+            due.extend(task.map(|task| (subject, task)));
+        }
+        due
+    }
+}
+
+/// What the rules need to know about a cluster's earlier observations.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// The members that did not answer at the last pass.
+    pub unreachable: BTreeSet<ServerId>,
+    /// The members that were seen down during this term.
+    pub seen_down: BTreeSet<ServerId>,
+    /// The members that were already down when the primary was last seen writable.
+    pub down_before_primary: BTreeSet<ServerId>,
+    /// The replicas that a binlog server has stopped feeding, each with that server.
+    pub starved: Vec<(ServerId, ServerId)>,
+    feeding: Waiting,
+}
+
+impl History {
+    pub(super) fn update(&mut self, view: &ClusterView<'_>) {
+        let cluster = view.cluster;
+        let last_attempt = |server: &ServerId| view.observations.get(server)?.last_attempt.as_ref();
+        let is_down = |server: &&ServerId| last_attempt(server).is_some_and(|(_, end)| is_unreachable(end));
+        let unreachable: BTreeSet<ServerId> = cluster.members.keys().filter(is_down).cloned().collect();
+        let primary = cluster.primary.as_ref().and_then(|primary| view.observations.get(primary));
+        let is_writable = primary.is_some_and(|seen| {
+            matches!(seen.last_attempt, Some((_, AttemptEnd::Answered)))
+                && seen.facts.as_ref().is_some_and(|facts| facts.writable())
+        });
+        if is_writable {
+            // Down at two passes in a row: the primary has answered in between.
+            self.down_before_primary = &unreachable & &self.unreachable;
+        }
+        self.seen_down.retain(|server| cluster.members.contains_key(server));
+        self.seen_down.extend(unreachable.iter().cloned());
+        self.unreachable = unreachable;
+        self.starved = match cluster.members.values().any(|member| member.is_binlog_server()) {
+            true => self.feeding.starved(cluster, &view.answering(), view.now_ms),
+            false => Vec::new(),
+        };
+    }
+}

@@ -1,0 +1,199 @@
+//! Rules about which server is the primary, and whether it accepts writes.
+
+use super::{
+    context::{Context, job},
+    intent::{Response, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        analysis::Code,
+        plan::{
+            durability, mend,
+            outside::{self, Outside},
+        },
+        replicated::{Change, Ending, EventKind, command::MENDING_LEVEL},
+        step::Chore,
+        structure::{
+            Durability, Member,
+            starts::{PrimaryRun, WriteMode},
+        },
+    },
+    model::{
+        facts::{ServerFacts, is_same_start},
+        gtid::GtidSet,
+        server::ServerId,
+    },
+};
+
+/// Finds the primary of a cluster that was adopted without one: the only writable member that replicates from nobody.
+pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
+    let cluster = cx.cluster;
+    if cluster.primary.is_some() || cx.fresh.len() != cluster.members.len() {
+        return Vec::new();
+    }
+    let roots = cx.fresh.iter().filter(|(_, facts)| facts.channels.is_empty() && facts.writable());
+    let [primary] = roots.map(|(server, _)| server).collect::<Vec<&ServerId>>()[..] else {
+        return Vec::new();
+    };
+    let change = durability::observed(primary, cluster.members.values(), &cx.fresh).map(|durability| {
+        Change::SetPrimary {
+            cluster: cluster.id.clone(),
+            generation: cluster.generation,
+            primary: primary.clone(),
+            durability,
+        }
+    });
+    change.map(|change| Finding::new(Task::Propose(change))).into_iter().collect()
+}
+
+/// Finds that operators made another member the primary by hand.
+pub(super) fn follow(cx: &Context<'_>) -> Vec<Finding> {
+    let Outside::Moved { primary, why } = outside::changed_by_others(cx.cluster, &cx.fresh) else {
+        return Vec::new();
+    };
+    let (cluster, generation, version) = (cx.cluster.id.clone(), cx.cluster.generation, why.clone());
+    vec![
+        Finding::new(Task::Propose(Change::FollowPrimary { cluster, generation, primary, why }))
+            .version(version),
+    ]
+}
+
+/// Finds that the members disagree with the record, and with each other, about the primary.
+pub(super) fn unclear(cx: &Context<'_>) -> Vec<Finding> {
+    let Outside::Unclear { why } = outside::changed_by_others(cx.cluster, &cx.fresh) else {
+        return Vec::new();
+    };
+    let note = Change::Note {
+        kind: EventKind::Alert,
+        cluster: Some(cx.cluster.id.clone()),
+        server: None,
+        text: why.clone(),
+    };
+    vec![Finding::new(Task::Propose(note)).version(why)]
+}
+
+/// Returns whether the primary has restarted since its run was recorded.
+fn has_restarted(run: PrimaryRun, facts: &ServerFacts) -> bool {
+    facts.started_at_s.is_some_and(|started_at_s| !is_same_start(run.started_at_s, started_at_s))
+}
+
+/// Returns whether the primary restarted writable although an operator had made it read-only through Quorate.
+fn lost_its_read_only(cx: &Context<'_>, facts: &ServerFacts) -> bool {
+    cx.cluster.desired.read_only_in_epoch == Some(cx.cluster.epoch)
+        && facts.writable()
+        && cx.cluster.primary_run().is_some_and(|run| has_restarted(run, facts))
+}
+
+/// Finds that the primary restarted or that its `read_only` changed. The record tells a restart from an operator's decision,
+/// also for the next leader.
+pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((_, facts)) = cx.desired().and(cx.primary()) else { return Vec::new() };
+    let Some(started_at_s) = facts.started_at_s.filter(|_| !lost_its_read_only(cx, facts)) else {
+        return Vec::new();
+    };
+    let before = cx.cluster.primary_run();
+    let restarted = before.is_some_and(|run| has_restarted(run, facts));
+    let mode = match before.map(|run| run.mode) {
+        _ if facts.writable() => WriteMode::Writable,
+        Some(WriteMode::Writable) if restarted => WriteMode::RestartedReadOnly,
+        Some(WriteMode::RestartedReadOnly) => WriteMode::RestartedReadOnly,
+        Some(WriteMode::Writable | WriteMode::SetReadOnly) | None => WriteMode::SetReadOnly,
+    };
+    if !restarted && before.is_some_and(|run| run.mode == mode) {
+        return Vec::new();
+    }
+    let run = PrimaryRun { epoch: cx.cluster.epoch, started_at_s, mode };
+    let change = Change::RecordPrimaryRun { cluster: cx.cluster.id.clone(), run };
+    vec![Finding::new(Task::Propose(change)).version((mode, before))]
+}
+
+/// Finds a primary that a restart made writable after `quorate read-only on`.
+pub(super) fn keep_read_only(cx: &Context<'_>) -> Vec<Finding> {
+    let found = cx.desired().and(cx.primary()).filter(|(_, facts)| lost_its_read_only(cx, facts));
+    let finding = |(primary, _): (&Member, _)| {
+        let description =
+            format!("make {} read-only again after its restart, as an operator asked", primary.address);
+        let jobs = vec![job(&primary.server, Chore::ReadOnly { on: true })];
+        Finding::new(cx.repair_with(jobs, description, Vec::new())).version(cx.situation())
+    };
+    found.map(finding).into_iter().collect()
+}
+
+/// Finds a read-only primary that may be made writable. The other nodes are asked first.
+pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((primary, facts)) = cx.primary().filter(|(_, facts)| !facts.writable()) else {
+        return Vec::new();
+    };
+    let is_seen = cx.state.feature_level >= MENDING_LEVEL && cx.sees(Code::ReadOnlyPrimary).next().is_some();
+    let is_protected = matches!(cx.cluster.durability, Durability::SemiSync { .. });
+    // Semi-sync must be back before the first write.
+    if !is_seen || is_protected && durability::weakness(&facts.semi_sync).is_some() {
+        return Vec::new();
+    }
+    let task = match mend::plan(cx.state, &cx.fleet(), Code::ReadOnlyPrimary) {
+        Some(_) => cx.ask_nodes(),
+        None if restarted_read_only(cx) => {
+            obstacle(cx, primary, facts).map_or_else(|| cx.ask_nodes(), Task::Fail)
+        }
+        None => return Vec::new(),
+    };
+    let is_refused = matches!(task, Task::Fail(_));
+    vec![Finding::new(task).version((cx.situation(), is_refused))]
+}
+
+/// Makes the primary writable if a majority of the nodes sees it read-only.
+pub(super) fn reopen(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+    let agreed = cx.agreed(Code::ReadOnlyPrimary, &response);
+    let primary = cx.cluster.primary_member().filter(|_| !agreed.is_empty())?;
+    let (jobs, description) = mend::plan(cx.state, &cx.fleet(), Code::ReadOnlyPrimary).unwrap_or_else(|| {
+        let description =
+            format!("{} restarted read-only and has lost nothing: make it writable again", primary.address);
+        (vec![job(&primary.server, Chore::ReadOnly { on: false })], description)
+    });
+    Some(cx.repair_with(jobs, description, agreed))
+}
+
+fn restarted_read_only(cx: &Context<'_>) -> bool {
+    cx.policy.reopen_restarted_primary
+        && cx.desired().is_some_and(|desired| desired.read_only_in_epoch != Some(cx.cluster.epoch))
+        && cx.cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
+}
+
+/// Returns why a primary that restarted read-only must stay so; `None` if it has lost nothing and no other server is writable.
+fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<String> {
+    let name = &primary.address;
+    let mut recoveries =
+        cx.state.recoveries.values().filter(|r| r.cluster == cx.cluster.id && r.epoch == cx.cluster.epoch);
+    if let Some(failed) = recoveries.find(|recovery| recovery.ending == Some(Ending::Failed)) {
+        return Some(format!("recovery {} failed after it may have made another server writable", failed.id));
+    }
+    if let Some((other, _)) =
+        cx.members().find(|(member, other)| member.server != primary.server && other.writable())
+    {
+        return Some(format!("{} is writable", other.address));
+    }
+    let mut written = GtidSet::empty(cx.cluster.flavor);
+    cx.view
+        .watermarks
+        .values()
+        .for_each(|watermark| written.merge(&watermark.held.written_by(&primary.identity)));
+    cx.members().for_each(|(_, other)| written.merge(&other.in_hand().written_by(&primary.identity)));
+    if !facts.executed.contains(&written) {
+        let lost = written.subtract(&facts.executed);
+        return Some(format!(
+            "{name} lost transactions in its restart ({lost}). Promote a replica: quorate failover --waive verdict"
+        ));
+    }
+    // Without durable commits the primary may have lost a write that only an acker which went down with it holds.
+    let is_durable = facts.durability == Some((1, 1));
+    let may_hold_more = |server: &&ServerId| {
+        !cx.fresh.contains_key(*server) && !cx.history.down_before_primary.contains(*server)
+    };
+    let acker = cx.cluster.durability.ackers().iter().find(may_hold_more).filter(|_| !is_durable)?;
+    let acker =
+        cx.cluster.members.get(acker).map_or_else(|| acker.to_string(), |member| member.address.to_string());
+    Some(format!(
+        "{name} does not sync each commit to disk, and {acker}, which cannot be reached, may hold a write that it lost"
+    ))
+}

@@ -1,0 +1,205 @@
+//! Repairs of the topology, and the work that a recovery leaves behind.
+
+use std::collections::BTreeSet;
+
+use super::{
+    context::Context,
+    intent::{Response, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        analysis::{Class, Code},
+        plan::{
+            arrange::{self, Want, chores, pair, rescue},
+            mend, place, revoked, second_step,
+        },
+        replicated::{
+            Change, Kind,
+            command::{MENDING_LEVEL, StartOperation, StartRecovery},
+        },
+        structure::{
+            Durability, MemberState,
+            orders::{Cause, OrderStage, StandingOrder},
+        },
+    },
+    model::server::ServerId,
+};
+
+/// The problems of a primary that are repaired by switching ackers on or off.
+const ACKER_COUNT_CODES: [Code; 3] =
+    [Code::LockedSemiSyncPrimary, Code::PrimaryWithTooFewAckers, Code::PrimaryWithTooManyAckers];
+
+/// Finds replicas that the last change of the primary left behind. Each gets a standing order.
+pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |change: Change| {
+        let Change::IssueOrder { cluster, server, .. } = &change else { return None };
+        let (applies, server) =
+            (*cluster == cx.cluster.id && change.level() <= cx.state.feature_level, server.clone());
+        applies.then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
+    };
+    place::left_behind(cx.state).into_iter().filter_map(finding).collect()
+}
+
+/// Finds fenced servers under a standing order. Each is compared with the primary, then rejoined or quarantined.
+pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
+    let Some(primary) = cx.cluster.primary_member() else { return Vec::new() };
+    let is_due = |order: &&StandingOrder| {
+        order.cluster == cx.cluster.id
+            && matches!(order.stage, OrderStage::Fenced | OrderStage::Rejoining)
+            && (cx.policy.rejoin || order.cause == Cause::Writable)
+            && order.target.server != primary.server
+    };
+    let finding = |order: &StandingOrder| {
+        let task = Task::Rejoin { order: order.clone(), primary: primary.target() };
+        Finding::new(task).about(&order.target.address).version((order.id, cx.situation()))
+    };
+    cx.state.orders.values().filter(is_due).map(finding).collect()
+}
+
+/// Finds dead intermediate sources whose replicas no operation is moving yet.
+pub(super) fn dead_source(cx: &Context<'_>) -> Vec<Finding> {
+    let is_below_primary = |source: &ServerId| !cx.is_primary(source);
+    if !cx.cluster.members.values().any(|member| member.source.as_ref().is_some_and(is_below_primary)) {
+        return Vec::new();
+    }
+    let dead: Vec<&ServerId> =
+        cx.sees(Code::DeadIntermediateSource).filter(|server| !is_being_drained(cx, server)).collect();
+    if dead.is_empty() {
+        return Vec::new();
+    }
+    vec![Finding::new(cx.ask_nodes()).version((dead, cx.situation()))]
+}
+
+fn is_being_drained(cx: &Context<'_>, server: &ServerId) -> bool {
+    cx.state.open_operations(&cx.cluster.id).any(|operation| operation.drained.contains(server))
+}
+
+/// Gives new sources to the replicas of the sources that a majority of the nodes sees dead.
+pub(super) fn move_replicas(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+    let mut agreed = cx.agreed(Code::DeadIntermediateSource, &response);
+    agreed.retain(|agreed| !is_being_drained(cx, &agreed.subject));
+    let dead: BTreeSet<ServerId> = agreed.iter().map(|agreed| agreed.subject.clone()).collect();
+    if dead.is_empty() {
+        return None;
+    }
+    let fleet = cx.fleet();
+    let found = rescue::plan(&fleet, &dead, |address| cx.state.datacenter_of(address));
+    let plan = match arrange::plan(&fleet, &found.edges) {
+        Ok(plan) if plan.stages.is_empty() => {
+            return (!found.left.is_empty()).then(|| Task::Fail(found.left.join("; ")));
+        }
+        Ok(plan) => plan,
+        Err(refusal) => return Some(Task::Fail(refusal.to_string())),
+    };
+    let names: Vec<String> = dead.iter().map(|server| fleet.name(server)).collect();
+    let replicas = if found.edges.len() == 1 { "its replica" } else { "the replicas" };
+    let description = format!("{} is dead: give {replicas} another source", names.join(", "));
+    Some(StartOperation { drained: dead, ..cx.repair((plan, description), agreed) }.into())
+}
+
+/// Finds a primary that has too few or too many ackers, where other replicas can be switched on or off.
+pub(super) fn acker_count(cx: &Context<'_>) -> Vec<Finding> {
+    let has_semi_sync = cx.state.feature_level >= MENDING_LEVEL && cx.cluster.durability != Durability::Async;
+    let is_repairable =
+        |code: &Code| cx.sees(*code).next().is_some() && mend::plan(cx.state, &cx.fleet(), *code).is_some();
+    // The first two codes alternate as commits come and go, and have the same repair.
+    let code = ACKER_COUNT_CODES.into_iter().filter(|_| has_semi_sync).find(is_repairable);
+    let finding =
+        |code| Finding::new(cx.ask_nodes()).version((code == Code::PrimaryWithTooManyAckers, cx.situation()));
+    code.map(finding).into_iter().collect()
+}
+
+/// Switches ackers on or off if a majority of the nodes sees the same problem.
+pub(super) fn adjust_ackers(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+    ACKER_COUNT_CODES.into_iter().find_map(|code| {
+        let agreed = Some(cx.agreed(code, &response)).filter(|agreed| !agreed.is_empty())?;
+        let (jobs, description) = mend::plan(cx.state, &cx.fleet(), code)?;
+        let mut plan = arrange::Plan::default();
+        if code == Code::PrimaryWithTooManyAckers {
+            // No other operation may take the remaining ackers away at the same time.
+            let kept = cx
+                .cluster
+                .durability
+                .ackers()
+                .iter()
+                .filter(|server| jobs.iter().all(|job| job.server != **server));
+            plan.through = kept.cloned().collect();
+        }
+        plan.stages.push(jobs);
+        Some(cx.repair((plan, description), agreed).into())
+    })
+}
+
+/// Finds a primary that does not replicate from its co-primary, as after a switchover within the pair.
+pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
+    let (Some(desired), Some((primary, facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
+    let partner = desired.partner_of(&primary.server).and_then(|server| cx.cluster.members.get(server));
+    let Some(partner) = partner.filter(|_| facts.channels.is_empty() && facts.writable()) else {
+        return Vec::new();
+    };
+    let channel = cx
+        .fresh
+        .get(&partner.server)
+        .and_then(|facts| facts.channel_from(&primary.identity, &primary.address, ""));
+    let is_ready = channel.is_some_and(|channel| channel.replicates())
+        && partner.state == MemberState::Normal
+        && cx.state.order_of(&partner.server).is_none()
+        && !cx.state.downtimes.contains_key(&partner.server);
+    if !is_ready {
+        return Vec::new();
+    }
+    let task = match pair::plan(cx.state, &cx.fleet(), &partner.server, true) {
+        Ok(planned) => cx.repair(planned, Vec::new()).into(),
+        Err(refusal) => Task::Fail(refusal.to_string()),
+    };
+    vec![Finding::new(task).version((cx.situation(), cx.cluster.generation))]
+}
+
+/// Finds replicas that their binlog server has stopped feeding. They keep their source, so no majority is needed.
+pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |(server, source): &(ServerId, ServerId)| {
+        let fleet = cx.fleet();
+        let (plan, restart) = chores::plan(cx.state, &fleet, server, &Want::Restart).ok()?;
+        let description = format!("{restart}: binlog server {} sends it nothing", fleet.name(source));
+        Some(Finding::new(cx.repair((plan, description), Vec::new()).into()).about(fleet.name(server)))
+    };
+    cx.history.starved.iter().filter_map(finding).collect()
+}
+
+/// Finds that a failover promoted the most complete server, and that a preferred one has caught up since.
+pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
+    let (state, cluster) = (cx.state, cx.cluster);
+    let is_free = !cx.view.is_settling
+        && state.automatic_pause(cluster).is_none()
+        && state.open_operations(&cluster.id).next().is_none();
+    let start =
+        second_step::after(state, cluster, cx.view.own_name).filter(|_| is_free).and_then(|failover| {
+            let among: BTreeSet<&ServerId> =
+                failover.revoked.iter().map(|revoked| &revoked.target.server).collect();
+            let better =
+                second_step::better(state, cluster, &failover.old_primary.address, &among, cx.answering())?;
+            Some(StartRecovery {
+                kind: Kind::Switchover,
+                cluster: cluster.id.clone(),
+                class: Class::Primary,
+                code: None,
+                epoch: cluster.epoch,
+                generation: cluster.generation,
+                subject: cluster.primary.clone()?,
+                evidence: Vec::new(),
+                revoked: revoked::of(cluster, |_| false),
+                semi_sync: match &cluster.durability {
+                    Durability::SemiSync { acks, ackers } => Some((*acks, ackers.clone())),
+                    _ => None,
+                },
+                waived: Vec::new(),
+                to: Some(better.server.clone()),
+                kill_writers: false,
+            })
+        });
+    start
+        .map(|start| Finding::new(Task::Switchover(Box::new(start))).version(cluster.epoch))
+        .into_iter()
+        .collect()
+}

@@ -1,0 +1,248 @@
+//! The table of rules. Each has a function that finds where it applies, and the pacing of its attempts.
+
+use super::{
+    ackers_record,
+    context::{Context, FRESH_MS, GroupContext},
+    group, housekeeping,
+    intent::{Response, Task},
+    members, primary, repairs, semi_sync, starts,
+};
+
+/// One place where a rule applies.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Finding {
+    /// What the finding is about; attempts are counted by rule and subject.
+    pub subject: String,
+    /// A summary of what the task depends on. When it changes, the waiting time and the backoff start over.
+    pub version: String,
+    /// The interval at which a periodic task repeats while it succeeds.
+    pub period_ms: Option<u64>,
+    pub task: Task,
+}
+
+impl Finding {
+    pub fn new(task: Task) -> Self {
+        Self { subject: String::new(), version: String::new(), period_ms: None, task }
+    }
+
+    pub fn about(self, subject: impl ToString) -> Self {
+        Self { subject: subject.to_string(), ..self }
+    }
+
+    pub fn version(self, version: impl std::fmt::Debug) -> Self {
+        Self { version: format!("{version:?}"), ..self }
+    }
+
+    pub fn every(self, period_ms: u64) -> Self {
+        Self { period_ms: Some(period_ms), ..self }
+    }
+}
+
+/// Where the first failure of a rule for a subject is reported. Later ones are not reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Report {
+    /// In the node's log, as information.
+    Info,
+    /// In the node's log, as a warning.
+    Warning,
+    /// As a warning, and as an alert among the cluster's events.
+    Alert,
+}
+
+/// When a rule that applies may act.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pacing {
+    /// What the rule does. It completes the sentence "cannot ...".
+    pub name: &'static str,
+    /// How long the rule must have applied before it acts.
+    pub lasts_ms: u64,
+    /// The delay after the first attempt, which doubles with each further one, and the longest delay.
+    pub backoff_ms: (u64, u64),
+    /// The delay after a reading that showed that the time to act has not come.
+    pub recheck_ms: u64,
+    /// How many subjects of one cluster are worked on at a time.
+    pub at_once: usize,
+    pub report: Report,
+}
+
+impl Pacing {
+    /// Returns the pacing of a rule that updates the group's records.
+    const fn record(name: &'static str) -> Self {
+        Self {
+            name,
+            lasts_ms: 0,
+            backoff_ms: (200, 5_000),
+            recheck_ms: 500,
+            at_once: usize::MAX,
+            report: Report::Info,
+        }
+    }
+
+    /// Returns the pacing of a rule that repairs servers.
+    const fn repair(name: &'static str) -> Self {
+        Self { backoff_ms: (2_000, 60_000), recheck_ms: 100, report: Report::Alert, ..Self::record(name) }
+    }
+
+    const fn after(self, lasts_ms: u64) -> Self {
+        Self { lasts_ms, ..self }
+    }
+
+    const fn backoff(self, first_ms: u64, longest_ms: u64) -> Self {
+        Self { backoff_ms: (first_ms, longest_ms), ..self }
+    }
+
+    const fn once(self) -> Self {
+        self.backoff(u64::MAX, u64::MAX)
+    }
+}
+
+/// Whether a rule obeys the switches for automatic recoveries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gate {
+    Always,
+    /// The rule rests while recoveries are disabled or the cluster is in maintenance.
+    Repairs,
+}
+
+type Resume = fn(&Context<'_>, &str, Response) -> Option<Task>;
+type GroupResume = fn(&GroupContext<'_>, &str, Response) -> Option<Task>;
+
+/// A rule about one cluster.
+pub(super) struct Rule {
+    pub pacing: Pacing,
+    pub gate: Gate,
+    pub find: fn(&Context<'_>) -> Vec<Finding>,
+    /// Continues with the response to a task that read servers or asked the other nodes for their agreement.
+    pub resume: Option<Resume>,
+}
+
+impl Rule {
+    const fn always(pacing: Pacing, find: fn(&Context<'_>) -> Vec<Finding>) -> Self {
+        Self { pacing, gate: Gate::Always, find, resume: None }
+    }
+
+    const fn repairs(pacing: Pacing, find: fn(&Context<'_>) -> Vec<Finding>) -> Self {
+        Self { gate: Gate::Repairs, ..Self::always(pacing, find) }
+    }
+
+    const fn then(self, resume: Resume) -> Self {
+        Self { resume: Some(resume), ..self }
+    }
+}
+
+/// A rule about the group.
+pub(super) struct GroupRule {
+    pub pacing: Pacing,
+    pub find: fn(&GroupContext<'_>) -> Vec<Finding>,
+    pub resume: Option<GroupResume>,
+}
+
+/// A primary that is alive gets this long to recover by itself, for example through a replica that reconnects.
+const GRACE_MS: u64 = 1_000;
+
+pub(super) const CLUSTER_RULES: &[Rule] = &[
+    // The record of the replicas that may have acknowledged a commit.
+    Rule::always(Pacing::record("record the semi-sync replicas").backoff(200, 2_000), ackers_record::record),
+    Rule::always(Pacing::record("retire a former semi-sync replica"), ackers_record::retire)
+        .then(ackers_record::retire_if_safe),
+    Rule::always(
+        Pacing::record("look for an unknown semi-sync replica").backoff(500, 30_000),
+        ackers_record::search,
+    ),
+    // Servers that a recovery left aside.
+    Rule::always(Pacing::record("order a replica to follow the new primary"), repairs::left_behind),
+    Rule::always(
+        Pacing { report: Report::Warning, ..Pacing::repair("rejoin a server").backoff(2_000, 8_000) },
+        repairs::rejoin,
+    ),
+    // Failures that a majority of the nodes must see.
+    Rule::repairs(Pacing::repair("move the replicas of a dead source"), repairs::dead_source)
+        .then(repairs::move_replicas),
+    Rule::repairs(
+        Pacing::repair("adjust the number of semi-sync replicas").after(GRACE_MS),
+        repairs::acker_count,
+    )
+    .then(repairs::adjust_ackers),
+    Rule::repairs(Pacing::repair("make the primary writable").after(GRACE_MS), primary::read_only)
+        .then(primary::reopen),
+    // Differences from the desired state.
+    Rule::always(Pacing::record("adopt the observed settings").after(GRACE_MS), semi_sync::adopt),
+    Rule::repairs(Pacing::repair("restore semi-sync on the primary"), semi_sync::source_side),
+    Rule::repairs(Pacing::repair("restore semi-sync on replicas"), semi_sync::replica_side),
+    Rule::repairs(
+        Pacing::repair("disable the source side of semi-sync on a replica"),
+        semi_sync::source_side_on_replica,
+    ),
+    Rule::repairs(
+        Pacing::repair("release waiting commits").after(500).backoff(1_000, 30_000),
+        semi_sync::waiting_commits,
+    ),
+    Rule::repairs(Pacing::repair("keep the primary read-only"), primary::keep_read_only),
+    Rule::repairs(Pacing::repair("restore the co-primary pair"), repairs::pair),
+    Rule::repairs(Pacing::repair("persist the settings for the next start"), starts::persist),
+    // Other repairs.
+    Rule::repairs(
+        Pacing::repair("restart a replica of a binlog server").backoff(15_000, 60_000),
+        repairs::starved,
+    ),
+    Rule::always(
+        Pacing { report: Report::Info, ..Pacing::repair("switch over to the preferred server") },
+        repairs::second_step,
+    ),
+    // The records of the primary and the members.
+    Rule::always(Pacing::record("record the primary's run"), primary::record_run),
+    Rule::always(Pacing::record("record how servers start"), starts::record),
+    Rule::always(Pacing::record("adopt a primary"), primary::adopt),
+    // After this long, all facts that the finding rests on were read since it began.
+    Rule::always(
+        Pacing::record("follow a primary that was changed by hand").after(FRESH_MS),
+        primary::follow,
+    ),
+    Rule::always(Pacing::record("report an unclear primary").after(FRESH_MS).once(), primary::unclear),
+    Rule::always(Pacing::record("record changed members"), members::changed),
+    Rule::always(Pacing::record("recognise a server").backoff(60_000, 60_000), members::other_identity)
+        .then(members::recognise),
+    Rule::always(
+        Pacing { at_once: 4, ..Pacing::record("adopt a listed replica").backoff(60_000, 60_000) },
+        members::listed,
+    )
+    .then(members::adopt),
+    Rule::always(Pacing::record("ask servers for their datacenter"), members::datacenters)
+        .then(members::record_datacenters),
+    // Housekeeping on the servers.
+    Rule::always(Pacing::record("kill the sessions of earlier leaders").once(), housekeeping::stale_sessions),
+    Rule::always(Pacing::record("enable the scheduled events"), housekeeping::events)
+        .then(housekeeping::events_of_old_primary),
+    Rule::always(Pacing::record("remove the primary's leftover channel"), housekeeping::leftover_channel),
+    Rule::always(
+        Pacing::record("write the ownership marker").backoff(30_000, 30_000),
+        housekeeping::unmarked,
+    ),
+    // This group's own marker may still be on its way.
+    Rule::always(Pacing::record("yield to another group").after(5_000), housekeeping::foreign_marker)
+        .then(housekeeping::yield_cluster),
+    Rule::always(
+        Pacing::record("leave the cluster to its replication group"),
+        housekeeping::replication_group,
+    ),
+    Rule::always(
+        Pacing::record("write a Pseudo-GTID marker").backoff(1_000, 5_000),
+        housekeeping::pseudo_gtid,
+    ),
+    Rule::repairs(Pacing::record("commit a probe write").backoff(1_000, 30_000), housekeeping::write_probe),
+];
+
+pub(super) const GROUP_RULES: &[GroupRule] = &[
+    GroupRule {
+        pacing: Pacing { recheck_ms: 200, ..Pacing::record("raise the feature level").backoff(100, 2_000) },
+        find: group::old_level,
+        resume: Some(group::raise_level),
+    },
+    GroupRule { pacing: Pacing::record("give the group an id"), find: group::no_id, resume: None },
+    GroupRule { pacing: Pacing::record("let expiries take effect"), find: group::expiry, resume: None },
+    GroupRule {
+        pacing: Pacing::record("report a datacenter's reachability").after(3_000),
+        find: group::datacenters,
+        resume: Some(group::confirm_outage),
+    },
+];

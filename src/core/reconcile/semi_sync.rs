@@ -1,0 +1,225 @@
+//! Keeps semi-sync as the desired state has it.
+
+use super::{
+    context::{Context, job},
+    intent::{AfterStep, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        plan::arrange::{
+            Seat,
+            acks::enough::{self, Connected},
+        },
+        replicated::{Change, Job, state::DESIRED_STATE_LEVEL},
+        step::{Action, Chore},
+        structure::{
+            Durability, Member,
+            desired::{self, Desired, SemiSyncGoal},
+        },
+    },
+    model::{facts::ServerFacts, gtid::GtidSet, policy::Ackers, server::ServerId},
+};
+
+/// Returns whether the source side was already enabled when the leader first read the server's current run.
+fn started_with_source_side(cx: &Context<'_>, server: &ServerId) -> bool {
+    cx.observation(server).and_then(|seen| seen.boot).is_some_and(|boot| boot.semi_sync_source)
+}
+
+/// Finds settings that were made by hand and that add protection, or that the cluster was discovered with. They become the
+/// desired state. Anything that weakens protection is left to the rules that repair it.
+pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
+    let (Some(before), Some((primary, facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
+    let (mut after, mut why) = (before.clone(), Vec::new());
+    let observed = SemiSyncGoal::observed(&facts.semi_sync);
+    let is_adopted = match before.semi_sync {
+        SemiSyncGoal::Unset | SemiSyncGoal::BestEffort { .. } => true,
+        SemiSyncGoal::Off => !started_with_source_side(cx, &primary.server),
+        SemiSyncGoal::On { .. } => false,
+    };
+    if is_adopted && observed.acks().is_some() && observed != before.semi_sync {
+        after.semi_sync = observed;
+        why.push(format!("semi-sync is {observed} on {}; Quorate keeps it so from now on", primary.address));
+    }
+    if after.semi_sync.acks().is_some() {
+        adopt_ackers(cx, &mut after);
+    }
+    if let (None, Some(other)) = (&before.pair, cx.cluster.co_primary()) {
+        let channel = facts.channel_from(&other.identity, &other.address, "");
+        after.pair = channel
+            .filter(|channel| channel.replicates())
+            .map(|_| [primary.server.clone(), other.server.clone()]);
+    }
+    if before.pair.is_some() && before.partner_of(&primary.server).is_none() {
+        after.pair = None;
+        why.push(format!(
+            "the co-primary pair has ended, because the primary {} is not part of it",
+            primary.address
+        ));
+    }
+    if after == *before {
+        return Vec::new();
+    }
+    let (cluster, version) = (cx.cluster.id.clone(), after.clone());
+    let change = Change::SetDesired {
+        cluster,
+        before: Box::new(before.clone()),
+        after: Box::new(after),
+        why: why.join("; "),
+    };
+    vec![Finding::new(Task::Propose(change)).version(version)]
+}
+
+fn adopt_ackers(cx: &Context<'_>, desired: &mut Desired) {
+    let policy = cx.policy.semi_sync_ackers;
+    for (member, facts) in cx.members() {
+        let (server, is_enabled) = (&member.server, facts.semi_sync.replica_enabled == Some(true));
+        // The primary acknowledges once it has become a replica.
+        if is_enabled || cx.is_primary(server) && policy == Ackers::Enough {
+            desired.ackers.entry(server.clone()).or_insert(true);
+        }
+        let started_enabled =
+            cx.observation(server).and_then(|seen| seen.boot).is_some_and(|boot| boot.semi_sync_replica);
+        if policy == Ackers::AsTheyAre
+            && started_enabled
+            && !is_enabled
+            && desired.ackers.get(server) == Some(&true)
+        {
+            // It was switched off by hand, which this policy accepts.
+            desired.ackers.remove(server);
+        }
+    }
+}
+
+/// Finds a primary whose source side differs from the desired state.
+pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
+    let (Some(desired), Some((primary, facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
+    let goal = desired.semi_sync;
+    if goal.is_met_by(&facts.semi_sync) {
+        return Vec::new();
+    }
+    let chore = match goal {
+        SemiSyncGoal::On { acks } => Chore::WaitForAcks { acks },
+        SemiSyncGoal::BestEffort { acks, timeout_ms } => Chore::WaitForAcksBestEffort { acks, timeout_ms },
+        SemiSyncGoal::Off if started_with_source_side(cx, &primary.server) => Chore::WaitForAcks { acks: 0 },
+        SemiSyncGoal::Off | SemiSyncGoal::Unset => return Vec::new(),
+    };
+    // A protected primary that restarted read-only gets its settings back before it accepts a write. Otherwise the settings
+    // return only when that makes no commit hang.
+    let is_still_protected =
+        !facts.writable() && matches!(cx.cluster.durability, Durability::SemiSync { .. });
+    let fleet = cx.fleet();
+    let connected = Connected::of(cx.state, &fleet).acknowledging.into_iter();
+    let ready = connected.filter(|seat| {
+        cx.fresh.contains_key(&seat.member.server) && enough::is_dependable(cx.state, &fleet, seat)
+    });
+    if !is_still_protected && ready.count() < goal.acks().unwrap_or(0) as usize {
+        return Vec::new();
+    }
+    let description = format!("set semi-sync on {} back to {goal}", primary.address);
+    vec![
+        Finding::new(cx.repair_with(vec![job(&primary.server, chore)], description, Vec::new()))
+            .version(cx.situation()),
+    ]
+}
+
+/// Finds replicas that should acknowledge and do not, or the reverse. The number of ackers that a primary lacks because of a
+/// failure is repaired by another rule, with the agreement of a majority.
+pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
+    let (Some(desired), Some((_, of_primary))) = (cx.desired(), cx.primary()) else { return Vec::new() };
+    let Some(acks) = desired.semi_sync.acks() else { return Vec::new() };
+    let (fleet, policy) = (cx.fleet(), cx.policy.semi_sync_ackers);
+    let Connected { mut acknowledging, mut silent } = Connected::of(cx.state, &fleet);
+    for seats in [&mut acknowledging, &mut silent] {
+        seats.retain(|seat| cx.fresh.contains_key(&seat.member.server));
+    }
+    let wanted = |seat: &Seat<'_>| desired.ackers.get(&seat.member.server).copied();
+    let is_restored = |seat: &&Seat<'_>| {
+        let boot = cx.observation(&seat.member.server).and_then(|seen| seen.boot);
+        wanted(seat) == Some(true)
+            && match policy {
+                Ackers::Enough => true,
+                Ackers::AsTheyAre => boot.is_some_and(|boot| !boot.semi_sync_replica),
+                Ackers::Exact => false,
+            }
+    };
+    let (mut on, spare): (Vec<&Seat<'_>>, Vec<&Seat<'_>>) = silent.into_iter().partition(is_restored);
+    let is_dependable = |seat: &&&Seat<'_>| enough::is_dependable(cx.state, &fleet, seat);
+    let dependable = acknowledging.iter().chain(&on).filter(is_dependable).count();
+    let has_downtime = acknowledging.iter().any(|seat| cx.state.downtimes.contains_key(&seat.member.server));
+    if policy != Ackers::AsTheyAre && (has_downtime || !desired.semi_sync.is_met_by(&of_primary.semi_sync)) {
+        let spare = spare
+            .iter()
+            .filter(is_dependable)
+            .filter(|seat| seat.member.channels <= 1 && wanted(seat) != Some(false));
+        on.extend(spare.take((acks as usize).saturating_sub(dependable)));
+    }
+    let (off, kept): (Vec<&Seat<'_>>, Vec<&Seat<'_>>) =
+        acknowledging.iter().partition(|seat| wanted(seat) == Some(false));
+    let (seats, switch) = match on.is_empty() {
+        false => (on, true),
+        true if !off.is_empty() && kept.iter().filter(is_dependable).count() >= acks as usize => (off, false),
+        true => return Vec::new(),
+    };
+    let names: Vec<String> = seats.iter().map(|seat| seat.member.address.to_string()).collect();
+    let verb = if switch { "enable" } else { "disable" };
+    let description = format!(
+        "{verb} the replica side of semi-sync on {}, as the cluster should have it",
+        names.join(", ")
+    );
+    let jobs: Vec<Job> = seats.into_iter().map(|seat| enough::acknowledge(seat, switch)).collect();
+    let mut task = cx.repair_with(jobs, description, Vec::new());
+    if let (false, Task::Propose(Change::StartOperation(start))) = (switch, &mut task) {
+        // No other operation may take the remaining ackers away at the same time.
+        start.through = kept.iter().map(|seat| seat.member.server.clone()).collect();
+    }
+    vec![Finding::new(task).version((cx.situation(), names))]
+}
+
+/// Finds read-only replicas whose own source side makes the applier wait for acknowledgements that nobody gives. A writable
+/// one is fenced first, which releases its applier too.
+pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
+    if cx.state.feature_level < DESIRED_STATE_LEVEL || cx.view.is_settling || cx.cluster.primary.is_none() {
+        return Vec::new();
+    }
+    let applies = |(member, facts): &(&Member, &ServerFacts)| {
+        !cx.is_primary(&member.server)
+            && facts.read_only
+            && !facts.channels.is_empty()
+            && desired::waits_without_ackers(&facts.semi_sync)
+    };
+    let finding = |(member, _): (&Member, _)| {
+        let task = cx.run(member, Action::Tend(Chore::DisableSourceSide), AfterStep::Refresh);
+        Finding::new(task).about(&member.address).version(cx.situation())
+    };
+    cx.members().filter(applies).map(finding).collect()
+}
+
+/// Finds commits that wait although enough replicas acknowledge. A replica that received them before it began to acknowledge
+/// never confirms them, and they would wait until the application commits again.
+pub(super) fn waiting_commits(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((primary, facts)) = cx.primary().filter(|_| cx.state.feature_level >= DESIRED_STATE_LEVEL)
+    else {
+        return Vec::new();
+    };
+    let semi = &facts.semi_sync;
+    let acks = semi.source_wait_for.unwrap_or(1);
+    if semi.source_waiting.unwrap_or(0) == 0 || semi.source_clients < Some(acks) {
+        return Vec::new();
+    }
+    let (fleet, position) = (cx.fleet(), facts.executed.position());
+    let connected = Connected::of(cx.state, &fleet).acknowledging.into_iter();
+    let recorded = connected.filter(|seat| {
+        !matches!(cx.cluster.durability, Durability::SemiSync { .. })
+            || cx.cluster.durability.ackers().contains(&seat.member.server)
+    });
+    let held = recorded.filter_map(|seat| cx.fresh.get(&seat.member.server)).map(|facts| facts.in_hand());
+    let held: Vec<GtidSet> = held.filter(|held| held.contains(&position)).collect();
+    if held.len() < acks as usize {
+        return Vec::new();
+    }
+    let task =
+        cx.run(primary, Action::Tend(Chore::ReleaseCommits { held: position.clone() }), AfterStep::Nothing);
+    // The waiting time starts over whenever a commit completes.
+    vec![Finding::new(task).version(position.to_string())]
+}

@@ -1,0 +1,141 @@
+//! Rules about how servers start: the evidence from each restart, and the settings that MySQL can persist.
+
+use std::collections::BTreeMap;
+
+use super::{
+    context::Context,
+    intent::{AfterStep, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        replicated::{Change, EventKind, state::DESIRED_STATE_LEVEL},
+        step::{Action, Chore},
+        structure::{
+            Member, MemberState, boot_settings::BootSettings, desired::SemiSyncGoal, starts::ServerStart,
+        },
+    },
+    model::{
+        access::Access,
+        boot::BootObservation,
+        facts::{ServerFacts, is_same_start},
+        server::Flavor,
+    },
+};
+
+/// A first reading within this many seconds of a start shows the server's own configuration, even if the leader missed the outage.
+const EARLY_READING_S: u64 = 5;
+
+/// Finds members that restarted, or whose persisted settings changed.
+pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
+    if cx.state.feature_level < DESIRED_STATE_LEVEL {
+        return Vec::new();
+    }
+    let changed = |(member, facts): (&Member, &ServerFacts)| {
+        let start = observed(cx, member, facts)?;
+        (cx.cluster.starts.servers.get(&member.server) != Some(&start))
+            .then(|| (member.server.clone(), start))
+    };
+    let starts: BTreeMap<_, _> = cx.members().filter_map(changed).collect();
+    if starts.is_empty() {
+        return Vec::new();
+    }
+    vec![
+        Finding::new(Task::Propose(Change::RecordStarts {
+            cluster: cx.cluster.id.clone(),
+            starts: starts.clone(),
+        }))
+        .version(starts),
+    ]
+}
+
+fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<ServerStart> {
+    let seen = cx.observation(&member.server)?;
+    let boot = seen.boot?;
+    let first = ServerStart { started_at_s: boot.started_at_s, ..ServerStart::default() };
+    let mut start = cx.cluster.starts.servers.get(&member.server).copied().unwrap_or(first);
+    if !is_same_start(start.started_at_s, boot.started_at_s) {
+        start.started_at_s = boot.started_at_s;
+        if let Some(read_only) = started_read_only(cx, member, facts, boot) {
+            (start.read_only, start.ignores_persisted) = (Some(read_only), start.persisted && !read_only);
+        }
+    }
+    if let Some(access) = &seen.access {
+        start.persisted = access.persisted("read_only") == Some("ON")
+            && access.setting("persisted_globals_load") != Some("OFF");
+        start.read_only = start.read_only.or(access.is_configured_read_only().then_some(true));
+    }
+    Some(start)
+}
+
+/// Returns whether a server that has just restarted came up read-only; `None` if the first reading does not prove it.
+fn started_read_only(
+    cx: &Context<'_>,
+    member: &Member,
+    facts: &ServerFacts,
+    boot: BootObservation,
+) -> Option<bool> {
+    if boot.uptime_s > EARLY_READING_S && !cx.history.seen_down.contains(&member.server) {
+        return None;
+    }
+    if !boot.read_only {
+        return Some(false);
+    }
+    // Another node may have fenced the server before the leader first read it.
+    let (address, uptime_ms) =
+        (member.address.to_string(), facts.uptime_s.unwrap_or(0).saturating_add(2) * 1_000);
+    let recent = cx
+        .state
+        .audit
+        .iter()
+        .rev()
+        .take_while(|entry| entry.at_ms.saturating_add(uptime_ms) >= cx.state.log_time_ms);
+    let mut own = recent.filter(|entry| entry.server.as_ref() == Some(&address));
+    let may_be_fenced = cx.state.order_of(&member.server).is_some()
+        || own.any(|entry| matches!(entry.kind, EventKind::Ordered | EventKind::Fenced));
+    (!may_be_fenced).then_some(true)
+}
+
+/// Finds MySQL servers of a semi-sync cluster that would not start read-only and with the right semi-sync settings.
+/// Operators opt in by granting `PERSIST_RO_VARIABLES_ADMIN`.
+pub(super) fn persist(cx: &Context<'_>) -> Vec<Finding> {
+    let Some(desired) = cx.desired().filter(|_| cx.cluster.flavor == Flavor::MySql) else {
+        return Vec::new();
+    };
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let access = cx.observation(&member.server)?.access.as_deref()?;
+        let is_allowed = access.grants.as_ref().is_some_and(|grants| grants.may_persist())
+            && member.state == MemberState::Normal
+            && cx.state.order_of(&member.server).is_none();
+        let settings = wanted(cx, desired.semi_sync, member, facts, access).filter(|_| is_allowed)?;
+        let differs = settings.variables().iter().any(|(name, value)| access.persisted(name) != Some(value));
+        let task = cx.run(member, Action::Tend(Chore::Persist { settings }), AfterStep::Refresh);
+        differs.then(|| Finding::new(task).about(&member.address).version((settings, cx.situation())))
+    };
+    cx.members().filter_map(finding).collect()
+}
+
+fn wanted(
+    cx: &Context<'_>,
+    goal: SemiSyncGoal,
+    member: &Member,
+    facts: &ServerFacts,
+    access: &Access,
+) -> Option<BootSettings> {
+    // A variable can be persisted only while its plugin is loaded.
+    let semi = &facts.semi_sync;
+    match goal {
+        SemiSyncGoal::On { acks } => Some(BootSettings {
+            source: semi.source_enabled.map(|_| cx.is_primary(&member.server) && goal.is_met_by(semi)),
+            replica: semi.replica_enabled,
+            acks: semi.source_enabled.map(|_| acks),
+        }),
+        // What was persisted while semi-sync was on must not switch it on again.
+        SemiSyncGoal::Off if access.persisted("read_only").is_some() => Some(BootSettings {
+            source: semi.source_enabled.map(|_| false),
+            replica: semi.replica_enabled.map(|_| false),
+            acks: None,
+        }),
+        SemiSyncGoal::Unset | SemiSyncGoal::Off | SemiSyncGoal::BestEffort { .. } => None,
+    }
+}

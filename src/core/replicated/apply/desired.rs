@@ -1,0 +1,254 @@
+//! Changes of a cluster's desired state and of the record of its servers' starts.
+
+use std::collections::BTreeMap;
+
+use super::{Context, Done};
+use crate::{
+    core::{
+        refusal::Refusal,
+        replicated::{
+            Course, Deed, EventKind, Job, Operation, State,
+            state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL},
+        },
+        step::Chore,
+        structure::{
+            Cluster, Durability,
+            desired::{Desired, SemiSyncGoal},
+            starts::{PrimaryRun, ServerStart, WriteMode},
+        },
+    },
+    model::server::{ClusterId, ServerId},
+};
+
+/// A new group raises its feature level within moments. One whose first event is older than this was created by a release.
+const NEW_GROUP_FOR_MS: u64 = 60_000;
+
+impl State {
+    /// Raises the feature level. A group that reaches [`DESIRED_STATE_LEVEL`] takes its desired state from its records.
+    pub(super) fn raise_feature_level(&mut self, context: &mut Context<'_>, level: u32) {
+        let before = self.feature_level;
+        self.feature_level = before.max(level);
+        if before >= DESIRED_STATE_LEVEL || level < DESIRED_STATE_LEVEL {
+            return;
+        }
+        let ids: Vec<ClusterId> = self.clusters.keys().cloned().collect();
+        for id in ids {
+            let desired = self.desired_from_records(&self.clusters[&id]);
+            self.clusters.entry(id).and_modify(|cluster| cluster.desired = desired);
+        }
+        let age_ms =
+            self.audit.front().map_or(0, |first| context.command.wall_ms.saturating_sub(first.wall_ms));
+        if before > FIRST_FEATURE_LEVEL || age_ms > NEW_GROUP_FOR_MS {
+            // An upgrade must not add a new reason for failovers without the operator's consent.
+            self.policy.failover_stalled_commits_ms = 0;
+        }
+    }
+
+    /// Replays the operators' commands that are still on record, and lets the last recorded durability override them.
+    fn desired_from_records(&self, cluster: &Cluster) -> Desired {
+        let mut desired = Desired::default();
+        let done =
+            self.operations.values().filter(|op| op.cluster == cluster.id && op.course == Course::Done);
+        done.for_each(|operation| follow_command(&mut desired, cluster, operation));
+        let recorded = Desired::from_recorded(&cluster.durability);
+        match cluster.durability {
+            Durability::SemiSync { .. } => {
+                (desired.semi_sync, desired.ackers) = (recorded.semi_sync, recorded.ackers)
+            }
+            Durability::Async => (desired.semi_sync, desired.ackers) = Default::default(),
+            // The last `semi-sync on` still stands. Without one, the reconciler adopts what it observes.
+            Durability::Unprotected { .. } => {}
+        }
+        let pair = cluster.primary.clone().zip(cluster.co_primary());
+        desired.pair = pair.map(|(primary, other)| [primary, other.server.clone()]);
+        desired
+    }
+
+    /// Makes the result of an operator's finished operation the desired state.
+    pub(super) fn adopt_command(&mut self, operation: &Operation) {
+        if self.feature_level < DESIRED_STATE_LEVEL || operation.course != Course::Done {
+            return;
+        }
+        if let Some(cluster) = self.clusters.get_mut(&operation.cluster) {
+            let mut desired = cluster.desired.clone();
+            follow_command(&mut desired, cluster, operation);
+            cluster.desired = desired;
+        }
+    }
+
+    /// Replaces the desired state, unless it changed since the proposer read it.
+    pub(super) fn set_desired(
+        &mut self,
+        context: &mut Context<'_>,
+        id: &ClusterId,
+        (before, after): (&Desired, &Desired),
+        why: &str,
+    ) -> Result<Done, Refusal> {
+        let cluster = self.cluster_mut(id)?;
+        if cluster.desired != *before {
+            return Err(Refusal::Invalid("the desired state changed in the meantime".into()));
+        }
+        cluster.desired = after.clone();
+        if !why.is_empty() {
+            self.audit(context, EventKind::Durability, Some(id), None, None, why.to_owned());
+        }
+        Ok(Done::default())
+    }
+
+    pub(super) fn record_starts(
+        &mut self,
+        id: &ClusterId,
+        starts: &BTreeMap<ServerId, ServerStart>,
+    ) -> Result<Done, Refusal> {
+        let Cluster { members, starts: recorded, .. } = self.cluster_mut(id)?;
+        let of_members = starts.iter().filter(|(server, _)| members.contains_key(*server));
+        recorded.servers.extend(of_members.map(|(server, start)| (server.clone(), *start)));
+        Ok(Done::default())
+    }
+
+    pub(super) fn record_primary_run(&mut self, id: &ClusterId, run: PrimaryRun) -> Result<Done, Refusal> {
+        let cluster = self.cluster_mut(id)?;
+        if run.epoch != cluster.epoch {
+            return Err(Refusal::Outdated {
+                what: "primary epoch".into(),
+                then: run.epoch,
+                now: cluster.epoch,
+            });
+        }
+        let was_read_only = cluster.primary_run().is_some_and(|before| before.mode == WriteMode::SetReadOnly);
+        if was_read_only && run.mode == WriteMode::Writable {
+            // An operator made it writable by hand, which ends `quorate read-only on`.
+            cluster.desired.read_only_in_epoch = None;
+        }
+        cluster.starts.primary = Some(run);
+        Ok(Done::default())
+    }
+}
+
+/// Applies to `desired` what an operation asked for. Automatic repairs (`each`) ask for nothing.
+fn follow_command(desired: &mut Desired, cluster: &Cluster, operation: &Operation) {
+    let jobs = || operation.stages.iter().flatten().filter(|_| !operation.each);
+    for Job { server, deed } in jobs() {
+        let Deed::Tend { chore, .. } = deed else { continue };
+        match chore {
+            Chore::WaitForAcks { acks: 0 } => desired.semi_sync = SemiSyncGoal::Off,
+            Chore::WaitForAcks { acks } => desired.semi_sync = SemiSyncGoal::On { acks: *acks },
+            Chore::Acknowledge { on, .. } => drop(desired.ackers.insert(server.clone(), *on)),
+            Chore::ReadOnly { on } if cluster.primary.as_ref() == Some(server) => {
+                desired.read_only_in_epoch = on.then_some(cluster.epoch);
+            }
+            Chore::Pair { options, .. } => {
+                let other = cluster.member_at(&options.source);
+                desired.pair = other.map(|other| [server.clone(), other.server.clone()]);
+            }
+            Chore::Unpair { .. } => desired.pair = None,
+            _ => {}
+        }
+    }
+    if jobs().any(|job| matches!(job.deed, Deed::Tend { chore: Chore::WaitForAcks { acks: 0 }, .. })) {
+        desired.ackers.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::{
+            plan::arrange::Plan,
+            replicated::{Change, Command, Outcome},
+            samples::{self, id},
+        },
+        model::server::Flavor,
+    };
+
+    fn state(feature_level: u32, durability: Durability) -> State {
+        let cluster = Cluster { durability, ..samples::cluster(Flavor::MySql, 3) };
+        State { feature_level, clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() }
+    }
+
+    fn cluster(state: &State) -> &Cluster {
+        state.clusters.values().next().unwrap()
+    }
+
+    fn apply(state: &mut State, wall_ms: u64, change: Change) -> Outcome {
+        let index = state.log_time_ms + 1;
+        let command =
+            Command { at_ms: index, wall_ms, node: 1, term: 1, by: "t".into(), request_id: None, change };
+        state.apply(index, &command)
+    }
+
+    /// Runs an operation of one job to its end. `is_repair` marks it as the reconciler's.
+    fn run(state: &mut State, server: u32, chore: Chore, is_repair: bool) {
+        let job = Job { server: id(server), deed: Deed::Tend { chore, back: None } };
+        let mut start =
+            Plan { stages: vec![vec![job]], ..Plan::default() }.into_operation(cluster(state), "t".into());
+        start.each = is_repair;
+        let Outcome::Done { id: operation, .. } = apply(state, 0, Change::StartOperation(Box::new(start)))
+        else {
+            panic!("the operation was refused")
+        };
+        apply(state, 0, Change::AdvanceOperation { operation, stage: 1, steps: vec![] });
+        apply(state, 0, Change::FinishOperation { operation, left: vec![], steps: vec![] });
+    }
+
+    fn acknowledge(on: bool) -> Chore {
+        Chore::Acknowledge { channel: String::new(), on }
+    }
+
+    #[test]
+    fn commands_change_the_desired_state_and_repairs_do_not() {
+        let mut state = state(8, Durability::Async);
+        run(&mut state, 2, acknowledge(true), false);
+        run(&mut state, 3, acknowledge(false), false);
+        run(&mut state, 1, Chore::WaitForAcks { acks: 1 }, false);
+        run(&mut state, 1, Chore::ReadOnly { on: true }, false);
+        let asked = Desired {
+            semi_sync: SemiSyncGoal::On { acks: 1 },
+            ackers: [(id(2), true), (id(3), false)].into(),
+            read_only_in_epoch: Some(1),
+            pair: None,
+        };
+        assert_eq!(cluster(&state).desired, asked);
+        run(&mut state, 3, acknowledge(true), true);
+        assert_eq!(cluster(&state).desired, asked);
+        run(&mut state, 1, Chore::WaitForAcks { acks: 0 }, false);
+        let desired = &cluster(&state).desired;
+        assert_eq!((desired.semi_sync, desired.ackers.len()), (SemiSyncGoal::Off, 0));
+    }
+
+    #[test]
+    fn an_upgraded_group_takes_its_desired_state_from_its_records() {
+        let protected = Durability::SemiSync { acks: 2, ackers: vec![id(2), id(3)] };
+        let lost = Durability::Unprotected { why: "the primary restarted".into() };
+        for (durability, goal, ackers) in [
+            (protected, SemiSyncGoal::On { acks: 2 }, 2),
+            (lost, SemiSyncGoal::On { acks: 1 }, 0),
+            (Durability::Async, SemiSyncGoal::Unset, 0),
+        ] {
+            let mut state = state(7, Durability::Async);
+            run(&mut state, 1, Chore::WaitForAcks { acks: 1 }, false);
+            assert!(cluster(&state).desired.is_default(), "level 7 nodes must compute the same state");
+            state.clusters.values_mut().for_each(|cluster| cluster.durability = durability.clone());
+            apply(&mut state, 0, Change::RaiseFeatureLevel { level: 8 });
+            let desired = &cluster(&state).desired;
+            assert_eq!((desired.semi_sync, desired.ackers.len()), (goal, ackers), "{durability}");
+        }
+    }
+
+    #[test]
+    fn only_a_new_group_fails_over_on_stalled_commits_by_default() {
+        for (level, age_ms, enabled) in [(1, 100, true), (1, 86_400_000, false), (7, 100, false)] {
+            let mut state = state(level, Durability::Async);
+            let first =
+                Change::Note { kind: EventKind::Group, cluster: None, server: None, text: "t".into() };
+            apply(&mut state, 1_000, first);
+            apply(&mut state, 1_000 + age_ms, Change::RaiseFeatureLevel { level: 8 });
+            assert_eq!(
+                state.policy.failover_stalled_commits_ms > 0,
+                enabled,
+                "level {level}, {age_ms} ms old"
+            );
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! What the group has recorded about how the servers of a cluster start.
+//!
+//! A former primary that restarts writable can acknowledge writes before any node reaches it. Acknowledged writes are
+//! therefore fully protected only if every server starts read-only.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cluster, Member};
+use crate::model::server::ServerId;
+
+/// The recorded starts of one cluster's servers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Starts {
+    /// The current run of each member.
+    pub servers: BTreeMap<ServerId, ServerStart>,
+    /// The current run of the primary.
+    pub primary: Option<PrimaryRun>,
+}
+
+/// The current run of one server, and the evidence of how it starts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerStart {
+    /// When the server started, in Unix seconds by its own clock.
+    pub started_at_s: u64,
+    /// Whether it was read-only at the last start that a node observed; `None` if no start was observed.
+    pub read_only: Option<bool>,
+    /// Whether `read_only=ON` is among its persisted variables (MySQL).
+    pub persisted: bool,
+    /// Whether it started writable although `read_only=ON` was persisted, as it does with `--no-defaults`.
+    pub ignores_persisted: bool,
+}
+
+impl ServerStart {
+    /// Returns whether the server can be expected to start read-only.
+    pub fn starts_read_only(&self) -> bool {
+        self.read_only == Some(true) || self.persisted && !self.ignores_persisted
+    }
+}
+
+/// One run of the primary's process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrimaryRun {
+    /// The primary epoch that this record belongs to.
+    pub epoch: u64,
+    /// When the primary started, in Unix seconds by its own clock.
+    pub started_at_s: u64,
+    /// Whether it accepts writes, and why not.
+    pub mode: WriteMode,
+}
+
+/// Whether the primary accepts writes, and why not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WriteMode {
+    /// It accepts writes.
+    Writable,
+    /// It became read-only while it ran, or it was never seen writable.
+    SetReadOnly,
+    /// It was writable, restarted, and has been read-only since.
+    RestartedReadOnly,
+}
+
+impl Starts {
+    /// Returns whether nothing is recorded.
+    pub fn is_empty(&self) -> bool {
+        self.servers.is_empty() && self.primary.is_none()
+    }
+}
+
+impl Cluster {
+    /// Returns the record of the primary's run, if it belongs to the current primary.
+    pub fn primary_run(&self) -> Option<PrimaryRun> {
+        self.starts.primary.filter(|run| run.epoch == self.epoch)
+    }
+
+    /// Returns the members that are not known to start read-only.
+    pub fn may_start_writable(&self) -> impl Iterator<Item = &Member> {
+        let is_safe = |server| self.starts.servers.get(server).is_some_and(ServerStart::starts_read_only);
+        self.members.values().filter(move |member| !member.is_binlog_server() && !is_safe(&member.server))
+    }
+}

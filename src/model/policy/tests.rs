@@ -1,0 +1,45 @@
+//! Tests of the policy's bounds and encoding.
+
+use super::*;
+
+#[test]
+fn every_number_has_an_upper_bound() {
+    let defaults = Policy::default().keys();
+    for (key, _) in defaults.iter().filter(|(_, value)| value.is_u64()) {
+        for huge in [u64::MAX, u64::MAX / 2, 1 << 63, u64::from(u32::MAX)] {
+            let mut wrong = defaults.clone();
+            wrong.insert(key.clone(), huge.into());
+            let Ok(policy) = serde_json::from_value::<Policy>(wrong.into()) else { continue };
+            match policy.check() {
+                Err(why) => assert!(why.contains(&format!("`{key}`")) || huge < 1 << 40, "{key}: {why}"),
+                // The largest of 32 bits is 50 days.
+                Ok(()) => assert!(huge == u64::from(u32::MAX) && key.ends_with("_ms"), "{key} = {huge}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn what_the_first_release_does_not_know_is_written_only_where_it_is_set() {
+    let written = serde_json::to_value(Policy::default()).unwrap();
+    assert_eq!(written.as_object().unwrap().len(), 35, "a new key belongs into ADDED");
+    for (key, default, level) in ADDED {
+        assert!(written.get(key).is_none(), "{key}");
+        let one = Map::from_iter([((*key).to_owned(), serde_json::from_str(default).unwrap())]);
+        assert_eq!(serde_json::from_value::<Policy>(one.into()).unwrap(), Policy::default(), "{key}");
+        assert!(*level > 1, "{key}");
+    }
+    assert_eq!(Policy::default().level(), 1);
+    let told = Policy { on_writable_replica: OnWritableReplica::Tell, ..Policy::default() };
+    assert_eq!(told.level(), 2);
+    assert_eq!(Policy::default().changes(&told), [r#"on_writable_replica "close" -> "tell""#]);
+}
+
+#[test]
+fn a_change_of_policy_is_told_by_key() {
+    let before = Policy::default();
+    let datacenters = BTreeMap::from([("db1".to_owned(), "dc1".to_owned())]);
+    let after = Policy { lag_s: 30, datacenters, ..Policy::default() };
+    assert_eq!(before.changes(&after), [r#"datacenters {} -> {"db1":"dc1"}"#, "lag_s 10 -> 30"]);
+    assert!(before.changes(&before).is_empty());
+}
