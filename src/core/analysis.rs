@@ -83,6 +83,8 @@ pub enum Repair {
     AdjustAckers,
     /// It takes writes again, where policy says so.
     OpenPrimary,
+    /// The reconciler restores the desired state.
+    RestoreDesiredState,
     /// Nothing automatic; people are told.
     Nothing,
 }

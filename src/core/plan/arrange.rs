@@ -33,7 +33,7 @@ use crate::{
     core::{
         refusal::Refusal,
         replicated::{Deed, Job, command::StartOperation},
-        structure::{Cluster, Durability},
+        structure::Cluster,
     },
     model::server::ServerId,
 };
@@ -100,7 +100,6 @@ pub fn plan(fleet: &Fleet<'_>, wish: &Edges) -> Result<Plan, Refusal> {
     if !wrong.is_empty() {
         return Err(Refusal::CannotFollow { each: wrong });
     }
-    enough_ackers(fleet, &plan)?;
     Ok(plan)
 }
 
@@ -110,31 +109,4 @@ fn job(fleet: &Fleet<'_>, server: &ServerId, to: &ServerId) -> Result<Job, Refus
     let from = seat.source.cloned();
     let deed = Deed::Follow { channel: seat.member.channel.clone(), from, to: to.clone() };
     Ok(Job { server: server.clone(), deed })
-}
-
-/// Commits on a semi-sync primary stop when too few are left to acknowledge them: at no moment may that be so.
-fn enough_ackers(fleet: &Fleet<'_>, plan: &Plan) -> Result<(), Refusal> {
-    let Durability::SemiSync { acks, ackers } = &fleet.cluster.durability else { return Ok(()) };
-    let Some(primary) = fleet.cluster.primary_member() else { return Ok(()) };
-    let follows = |server: &&ServerId| fleet.source_of(server) == Some(&primary.server);
-    let gives = |server: &&ServerId| !fleet.in_work.contains(server);
-    let mut now: BTreeSet<&ServerId> = ackers.iter().filter(follows).filter(gives).collect();
-    for stage in &plan.stages {
-        let before = now.len();
-        stage.iter().for_each(|job| {
-            now.remove(&job.server);
-        });
-        if now.len() < *acks as usize && now.len() < before {
-            let why = format!(
-                "commits on {} wait for {acks} acknowledgements, and {} servers would be left to give them: move fewer, or lower \
-                 the number first",
-                primary.address,
-                now.len()
-            );
-            return Err(Refusal::CannotFollow { each: vec![why] });
-        }
-        let comes = stage.iter().filter(|job| job.source() == Some(&primary.server));
-        now.extend(comes.map(|job| &job.server).filter(|server| fleet.acknowledges(server)));
-    }
-    Ok(())
 }

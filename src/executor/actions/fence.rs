@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     events,
-    semi_sync::{check_acks, enabling, guard_against_waiting, source_names, with_source},
+    semi_sync::{check_acks, enabling, guard_against_waiting, release_applier, source_names, with_source},
     sessions::{self, Client},
     write_probe,
 };
@@ -216,6 +216,7 @@ async fn cut_off_mariadb(run: &mut Run<'_>, mut everybody: bool) -> Result<StepE
         let chosen = |client: &Client| !client.is_killed() && (everybody || client.is_writer());
         killed += sessions::kill(run, &sessions::ids(&clients, chosen)).await?.done;
         write_probe::kill_hung(run).await?;
+        release_applier(run).await?;
         match run.change_and_ask_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &questions).await {
             Ok((after, answers)) if is_fenced(&after) => {
                 hold_the_rest(run, &after, &answers, false).await?;
