@@ -33,11 +33,11 @@ const IDLE_FOR: Duration = Duration::from_secs(20);
 /// The server closes a session after this many idle seconds, which releases the lock if this node was cut off while it held it.
 const WAIT_TIMEOUT_S: u64 = 60;
 /// Bytes of padding in the row. A full file system still accepts writes into the last 4 KiB page of the binlog. The binlog gets
-/// the row before and after the change, so two probe writes fill such a page.
-const PADDING: usize = 900;
+/// the row before and after the change, so every probe write needs a new page.
+const PADDING: usize = 1_950;
 
 const CREATE: &str = "CREATE DATABASE IF NOT EXISTS quorate; CREATE TABLE IF NOT EXISTS quorate.write_probe \
-    (id TINYINT NOT NULL PRIMARY KEY, at DATETIME(6) NOT NULL, padding VARBINARY(1000) NOT NULL) ENGINE=InnoDB";
+    (id TINYINT NOT NULL PRIMARY KEY, at DATETIME(6) NOT NULL, padding VARBINARY(2000) NOT NULL) ENGINE=InnoDB";
 
 /// Unknown database, and unknown table.
 const NO_TABLE: [u16; 2] = [1049, 1146];
