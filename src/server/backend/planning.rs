@@ -13,7 +13,7 @@ use crate::{
         refusal::Refusal,
         replicated::{Kind, State, recovery::Waiver},
         step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
-        structure::{Cluster, Member},
+        structure::{Cluster, Member, Target},
     },
     executor::Permit,
     model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
@@ -63,6 +63,8 @@ impl NodeBackend {
                 let member = server.and_then(|server| cluster.members.get(server));
                 refused_by.extend(self.would_fail(member, &shown.seen, becomes_primary).await);
             }
+        } else if let Ok(decision) = &decision {
+            refused_by.extend(self.lacks_essential_grant(&decision.candidate, &shown.seen).await);
         }
         let mut warnings = Vec::new();
         let (past_any_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
@@ -138,6 +140,15 @@ impl NodeBackend {
         }
         let why = checks::would_fail(&access, becomes_primary).into_iter();
         why.map(|why| Refusal::Invalid(format!("{}: {why}", member.address))).collect()
+    }
+
+    /// Returns a refusal if a failover to `candidate` would fail for lack of a grant. The grants are read again first, because an
+    /// operator may just have given them.
+    async fn lacks_essential_grant(&self, candidate: &Target, seen: &Seen) -> Option<Refusal> {
+        checks::grants::fails_promotion(seen.observations.get(&candidate.server)?.access.as_ref()?)?;
+        let access = self.tools.ports.servers.inspect(&candidate.address).await.ok()??;
+        let why = checks::grants::fails_promotion(&access)?;
+        Some(Refusal::Invalid(format!("{} could not be promoted: {why}", candidate.address)))
     }
 
     async fn read_now(&self, member: &Member) -> Option<ServerFacts> {

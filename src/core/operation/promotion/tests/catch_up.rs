@@ -112,9 +112,7 @@ fn a_donor_in_downtime_is_the_last_resort_and_is_not_kept() {
         .state
         .downtimes
         .insert(id(3), Pause { by: "anna".into(), why: "reboot".into(), until_ms: u64::MAX });
-    for n in [2, 4] {
-        world.ends.insert(("apply_relay_log", id(n)), silent());
-    }
+    world.ends.insert(("point", id(2)), StepEnd::Refused { why: "access denied".into() });
     assert!(world.run(false));
     let cluster = &world.state.clusters[&ClusterId("c".into())];
     assert_eq!(cluster.primary, Some(id(3)), "{:?}", world.trace);
