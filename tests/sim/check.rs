@@ -24,11 +24,13 @@
 //! | `i16_relay_log` | | I16 |
 //! | `i19_rejoined` | | I17, I19 |
 //! | `converges` | P4, L1, L2 | I15, I17 |
+//! | `desired_state` | P6 | |
 //! | `false_failover` | P2 | I3, L4 |
 //! | `l3_refusals` | P7 | L3 |
 
 pub mod account;
 pub mod converges;
+pub mod desired_state;
 mod false_failover;
 mod i10_same_state;
 mod i11_one_writable;
@@ -99,6 +101,7 @@ pub fn all() -> Vec<Box<dyn Check>> {
         Box::<i7_switches::Switches>::default(),
         Box::new(i10_same_state::SameState),
         Box::new(converges::Converges),
+        Box::new(desired_state::DesiredState),
         Box::<p1_permitted::Permitted>::default(),
         Box::new(p2_majority::Majority),
         Box::<p5_barriers::Barriers>::default(),

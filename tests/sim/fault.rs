@@ -1,6 +1,7 @@
 //! Faults: what is done to whom, and how it is undone. One counts only if it met something.
 
 use super::{
+    config_files::TIMEOUT_MAX_MS,
     fleet::{
         BackupLock, Kill, ServerNo, Thread,
         channel::{Channel, Receiver},
@@ -513,10 +514,13 @@ impl World {
         });
     }
 
-    /// Whether a server was started anew since it was made the primary, and its configuration file knows of no semi-sync:
-    /// what it acknowledges until somebody switches that on is not protected.
+    /// Returns whether a server restarted with a configuration file that voids the guarantee, and the reconciler has not yet
+    /// restored its semi-sync. A server that boots read-only is no such case unless a person had to make it writable.
     pub fn forgot_semi_sync(&self, no: ServerNo) -> bool {
-        self.restarted.contains(&no) && !self.fleet.server(no).semi.source_enabled
+        let server = self.fleet.server(no);
+        let waits = server.semi.source_enabled && server.semi.source.timeout_ms == TIMEOUT_MAX_MS;
+        let may_have_lost = server.power_failed_ms.is_some() && server.spec.sync_binlog != 1;
+        self.restarted.contains(&no) && !waits && (!server.spec.config.read_only || may_have_lost)
     }
 
     /// Whether a server's process is up, whatever keeps it from answering.

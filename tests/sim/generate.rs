@@ -7,6 +7,7 @@ use quorate::model::{
 
 use super::{
     backups,
+    config_files::{self, SemiSyncLines},
     fault::{Fault, Planned, Point, When, Who, WhoNode},
     fleet::Kill,
     operator::Operation,
@@ -27,6 +28,7 @@ const HEALED_MS: u64 = 45_000;
 /// The scenario of a seed. That of tier B is the one of tier A with faults of Raft on top, and snapshots more often.
 pub fn scenario(sort: Sort, seed: u64) -> Scenario {
     let mut scenario = of_servers(seed, sort.kind);
+    config_files::vary(seed, &mut scenario);
     if sort.tier == Tier::A {
         scenario.faults.extend(together::faults(seed, &scenario));
         scenario.faults.extend(together::identities(seed, &scenario));
@@ -146,6 +148,7 @@ fn servers(datacenters: u8, rng: &mut Rng) -> Vec<ServerPlan> {
         source,
         apply_ms: *rng.pick(&[0, 0, 1, 20, 150]),
         read_only: rng.chance(80),
+        semi_sync_lines: SemiSyncLines::FirstRole,
         sync_binlog: if rng.chance(70) { 1 } else { 0 },
     };
     let mut servers = vec![plan(None, rng)];

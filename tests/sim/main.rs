@@ -9,6 +9,7 @@ mod batch;
 mod check;
 mod client;
 mod clock;
+mod config_files;
 mod count;
 mod executor;
 mod fault;

@@ -6,7 +6,11 @@
 
 use quorate::core::structure::orders::OrderStage;
 
-use super::{check::converges, trace::Event, world::World};
+use super::{
+    check::{converges, desired_state},
+    trace::Event,
+    world::World,
+};
 
 /// For so long nothing may have happened, milliseconds. Longer than anything pauses that goes on by itself: packets are sent
 /// again after 1.6 s, steps tried again after 2 s, nodes ask each other every 10 s.
@@ -30,5 +34,6 @@ impl World {
             && !state.orders.values().any(|order| waits(&order.stage))
             && state.clusters.values().all(|cluster| cluster.witness.as_ref().is_none_or(|w| w.settled))
             && converges::without_excuse(self, SERVED_MS).is_ok()
+            && desired_state::restored(self).is_ok()
     }
 }

@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::{
     check::Violation,
     clock::Clock,
+    config_files::SemiSyncLines,
     count::Counts,
-    fleet::{Config, Fleet, SemiSyncSource, ServerNo, ServerSpec, Thread},
+    fleet::{Config, Fleet, ServerNo, ServerSpec, Thread},
     net::End,
     node::Node,
     operator::Operation,
@@ -26,8 +27,6 @@ use super::{
     world::{Sim, World},
 };
 
-/// What MySQL and MariaDB take at most as a semi-sync time-out, milliseconds.
-const TIMEOUT_MAX_MS: u64 = 4_294_967_295;
 /// How often a healed run is looked at, whether it is at rest, milliseconds.
 const LOOK_MS: usize = 1_000;
 /// The run's one cluster.
@@ -104,6 +103,7 @@ fn build(world: &mut World, scenario: &Scenario) {
     (world.net.near_ms, world.net.far_ms, world.net.jitter_ms) = scenario.ways_ms;
     world.group.timing = scenario.timing;
     world.kind = scenario.kind;
+    world.semi_sync_acks = scenario.semi_sync;
     build_servers(world, scenario);
     for (at, plan) in scenario.nodes.iter().enumerate() {
         let id = at as u64 + 1;
@@ -147,24 +147,26 @@ fn build(world: &mut World, scenario: &Scenario) {
 fn build_servers(world: &mut World, scenario: &Scenario) {
     let spec = |(at, plan): (usize, &super::scenario::ServerPlan)| {
         let ordinary = ServerSpec::ordinary(scenario.flavor, at as u32 + 1);
-        let source = SemiSyncSource {
-            timeout_ms: TIMEOUT_MAX_MS,
-            wait_no_replica: true,
-            wait_for: scenario.semi_sync.unwrap_or(1),
-        };
-        let config = Config {
+        let mut config = Config {
             read_only: plan.read_only,
             super_read_only: plan.read_only && scenario.flavor == Flavor::MySql,
-            semi_sync_source: scenario.semi_sync.filter(|_| at == 0).map(|_| source),
-            semi_sync_replica: scenario.semi_sync.is_some() && at != 0,
             ..ordinary.config.clone()
         };
+        // The settings with which the run begins; the file is replaced below.
+        if let Some(acks) = scenario.semi_sync {
+            SemiSyncLines::FirstRole.configure(&mut config, acks, at == 0);
+        }
         ServerSpec { config, apply_ms: plan.apply_ms, sync_binlog: plan.sync_binlog, ..ordinary }
     };
     world.fleet = Fleet::new(scenario.servers.iter().enumerate().map(spec));
     world.fleet.set_read_only(ServerNo(0), false, 0);
     for (at, plan) in scenario.servers.iter().enumerate() {
         world.net.place(End::Server(at), plan.datacenter);
+        if let Some(acks) = scenario.semi_sync {
+            world
+                .fleet
+                .edit_config_file(ServerNo(at), |file| plan.semi_sync_lines.configure(file, acks, at == 0));
+        }
         if let Some(source) = plan.source {
             world.fleet.follow(ServerNo(at), ServerNo(source), scenario.policy.heartbeat_ms, 1);
             if source != 0 {
@@ -245,7 +247,7 @@ impl World {
         ] {
             self.operate(operation, false);
         }
-        self.set_switches();
+        self.make_doubtful_primary_writable();
         self.set_going();
         self.choose_the_loss();
     }
@@ -309,35 +311,26 @@ impl World {
         }
     }
 
-    /// A server that was started anew has the switches of its configuration file. That it takes writes beside the primary is
-    /// Quorate's matter; that the primary takes none, or that a replica does not acknowledge, is shown and left to people.
-    fn set_switches(&mut self) {
+    /// Makes a primary writable that restarted read-only and that the reconciler must leave alone: the primary may have lost
+    /// transactions, or another server answered at its address. Every other effect of a restart is the reconciler's to repair.
+    fn make_doubtful_primary_writable(&mut self) {
         let state = &self.group.state;
-        let Some(cluster) = state.clusters.values().next().filter(|cluster| cluster.slot.is_none()) else {
+        let at_rest = state.clusters.values().next().filter(|cluster| cluster.slot.is_none());
+        let Some((member, no)) = at_rest.and_then(|cluster| cluster.primary_member()).zip(self.primary())
+        else {
             return;
         };
-        let mut set = Vec::new();
-        let in_service =
-            |member: &&Member| matches!(member.state, MemberState::Normal | MemberState::Changed { .. });
-        for member in cluster.members.values().filter(in_service) {
-            let Some(no) = self.fleet.server_at(&member.address) else { continue };
-            let ordered = state.orders.values().any(|order| order.target.server == member.server);
-            if self.restarted.contains(&no) && !ordered {
-                set.push((no, cluster.primary.as_ref() == Some(&member.server)));
-            }
-        }
-        let acknowledged = self.primary().is_some_and(|no| self.fleet.server(no).semi.source_enabled);
-        for (no, is_primary) in set {
-            let semi = &self.fleet.server(no).semi;
-            let receives = self.fleet.server(no).channels.iter().any(|c| c.receiver.stream().is_some());
-            if acknowledged && !is_primary && receives && !semi.replica_enabled {
-                self.fleet.let_acknowledge(no, self.now);
-                self.tell_of(format!("a person makes server {} a semi-sync replica", no.0));
-            }
-            if is_primary && self.fleet.server(no).switches.read_only {
-                self.fleet.set_read_only(no, false, self.now);
-                self.tell_of(format!("a person sets read_only=false on server {}", no.0));
-            }
+        let server = self.fleet.server(no);
+        let may_have_lost = server.power_failed_ms.is_some() && server.spec.sync_binlog != 1;
+        let is_doubtful = match member.state {
+            MemberState::Normal => may_have_lost,
+            MemberState::Changed { .. } => true,
+            _ => false,
+        };
+        let ordered = state.orders.values().any(|order| order.target.server == member.server);
+        if is_doubtful && !ordered && self.restarted.contains(&no) && server.switches.read_only {
+            self.fleet.set_read_only(no, false, self.now);
+            self.tell_of(format!("a person sets read_only=false on server {}", no.0));
         }
     }
 

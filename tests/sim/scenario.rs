@@ -3,7 +3,7 @@
 
 use quorate::model::{policy::Policy, server::Flavor};
 
-use super::{fault::Planned, operator::Operation, raft::Timing, real::Tier};
+use super::{config_files::SemiSyncLines, fault::Planned, operator::Operation, raft::Timing, real::Tier};
 
 /// What a run is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +74,8 @@ pub struct ServerPlan {
     pub apply_ms: u64,
     /// Whether its configuration file makes it read-only.
     pub read_only: bool,
+    /// What its configuration file says about semi-sync, if the cluster uses it.
+    pub semi_sync_lines: SemiSyncLines,
     /// `sync_binlog`.
     pub sync_binlog: u32,
 }

@@ -99,6 +99,8 @@ pub struct World {
     pub published: BTreeMap<u64, u64>,
     /// Servers whose process began anew: their switches are as their configuration files have them.
     pub restarted: BTreeSet<ServerNo>,
+    /// How many acknowledgements a commit waited for when the cluster was adopted; `None` without semi-sync.
+    pub semi_sync_acks: Option<u32>,
     /// When starts, decisions and publications were proposed: by node, term and log time.
     pub proposed: BTreeMap<(u64, u64, u64), u64>,
     /// Operators' requests that were answered.
@@ -317,6 +319,7 @@ impl Sim {
             kind: Kind::Storm,
             published: BTreeMap::new(),
             restarted: BTreeSet::new(),
+            semi_sync_acks: None,
             proposed: BTreeMap::new(),
             answered: BTreeSet::new(),
             replacing: None,

@@ -4,7 +4,7 @@
 use quorate::{
     core::{
         plan::rejoin::SOURCE_REFUSES,
-        replicated::{Course, Ending, Recovery},
+        replicated::{Course, Ending, Operation, Recovery},
         structure::{Durability, Member, MemberState},
     },
     model::server::ServerId,
@@ -68,9 +68,6 @@ impl Check for Converges {
         if idle && !waits && !unnoticed(world, primary) && !has_too_few_ackers(world, primary) {
             return Err(format!("the primary, server {}, has acknowledged nothing lately", primary.0));
         }
-        if waits_for_a_slow_source(world) {
-            return Ok(());
-        }
         operations_ended(world)?;
         repointed_follow(world, primary)
     }
@@ -122,9 +119,6 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
         || state.recoveries.values().filter(|recovery| recovery.ending == Some(Ending::Succeeded));
     let left = |id: &ServerId| completed().any(|r| r.left_behind.iter().any(|(server, _)| server == id));
     let in_service = |member: &&Member| member.state == MemberState::Normal && !left(&member.server);
-    // Simulated servers do no chores: the ackers that a restart took away were not replaced, and moves were planned without them.
-    let was_not_mended =
-        state.operations.values().flat_map(|operation| &operation.steps).any(|step| step.step == "tend");
     let follows = |member: &Member| {
         let Some(no) = world.fleet.server_at(&member.address) else { return false };
         let channels = &world.fleet.server(no).channels;
@@ -132,7 +126,7 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
         let source = member.source.as_ref().and_then(|source| cluster.members.get(source));
         let is_below_aside =
             source.is_some_and(|source| matches!(source.state, MemberState::Quarantined { .. }));
-        let moved = (is_below_aside || was_not_mended)
+        let moved = is_below_aside
             && state
                 .operations
                 .values()
@@ -202,21 +196,18 @@ fn others_are_read_only(world: &World, primary: ServerNo) -> Result<(), String> 
     Ok(())
 }
 
-/// A move waits a minute for a source, or a moved MariaDB server, that applies slower than clients write, and each new leader waits anew.
-fn waits_for_a_slow_source(world: &World) -> bool {
-    let state = &world.group.state;
+/// Returns whether an operation waits for a server that applies more slowly than clients write. A move waits a minute for such a
+/// source or moved MariaDB server, and each new leader waits again, which is longer than a run lasts.
+fn waits_for_a_slow_server(world: &World, operation: &Operation) -> bool {
     let is_slow = |member: &&Member| {
         let server = world.server_at(&member.address).map(|no| world.fleet.server(no));
         server
             .is_some_and(|server| server.channels.iter().any(|c| c.applier_running && c.relay.len() > BEHIND))
     };
-    let open = || state.operations.values().filter(|operation| !operation.course.ended());
-    let mut slow = state.clusters.values().flat_map(|cluster| cluster.members.values()).filter(is_slow);
-    slow.any(|Member { server, .. }| {
-        open().any(|o| {
-            o.through.contains(server)
-                || o.stages.iter().flatten().any(|job| job.touches(server) || job.server == *server)
-        })
+    let members = world.group.state.clusters.values().flat_map(|cluster| cluster.members.values());
+    members.filter(is_slow).any(|Member { server, .. }| {
+        operation.through.contains(server)
+            || operation.stages.iter().flatten().any(|job| job.touches(server) || job.server == *server)
     })
 }
 
@@ -225,7 +216,8 @@ const BEHIND: usize = 20;
 
 /// What was begun is done or undone.
 fn operations_ended(world: &World) -> Result<(), String> {
-    let open = world.group.state.operations.values().find(|operation| !operation.course.ended());
+    let mut open = world.group.state.operations.values().filter(|operation| !operation.course.ended());
+    let open = open.find(|operation| !waits_for_a_slow_server(world, operation));
     open.map_or(Ok(()), |o| Err(format!("operation {} ({}) is {}", o.id, o.wish, o.course.name())))
 }
 
@@ -250,7 +242,13 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
         if named && world.fleet.server(no).channels.iter().any(is_seen_to) {
             continue;
         }
-        if state.operations.values().any(|operation| is_left_by(&operation.course, id)) {
+        let is_moving =
+            |operation: &Operation| !operation.course.ended() && operation.holds().any(|held| held == id);
+        if state
+            .operations
+            .values()
+            .any(|operation| is_left_by(&operation.course, id) || is_moving(operation))
+        {
             continue;
         }
         if left.contains(&id) || no == primary || world.errant.contains_key(&no) {

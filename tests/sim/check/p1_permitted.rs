@@ -49,11 +49,22 @@ impl Check for Permitted {
                 .iter()
                 .filter(|statement| changes(statement))
                 .all(|statement| ends_sessions(&statement));
-        if !is_clearing && !self.allowed.contains(&permit.log_index) {
+        let is_upkeep = permit.recovery.starts_with("care of ") && is_reconciling(statements);
+        if !is_clearing && !is_upkeep && !self.allowed.contains(&permit.log_index) {
             return Err(format!("{who} under log index {}, which allows nothing", permit.log_index));
         }
         is_member(world, *server, &target.0).map_err(|why| format!("{who}: {why}"))
     }
+}
+
+/// Returns whether the statements are among the few that the reconciler may send under the cluster's record alone: they release
+/// waiting commits, or disable the source side of semi-sync on a server that is seen to be read-only.
+fn is_reconciling(statements: &[Statement]) -> bool {
+    statements.iter().filter(|statement| changes(statement)).all(|statement| match statement {
+        Statement::EmptyCommit | Statement::KillAckWait(..) => true,
+        Statement::SemiSyncSource(false) => statements.contains(&Statement::GuardReadOnly),
+        _ => false,
+    })
 }
 
 /// What a session sets for itself, asks or marks changes no server.
@@ -66,6 +77,8 @@ pub fn changes(statement: &Statement) -> bool {
             | Statement::MaxStatementTime(_)
             | Statement::CheckIdentity(_)
             | Statement::GuardNoWaiting
+            | Statement::GuardReadOnly
+            | Statement::ListAckWaiters
             | Statement::AskProfile
             | Statement::ReadFacts(_)
             | Statement::AskOpening

@@ -190,6 +190,14 @@ impl SimServer {
                 0 => ok(),
                 _ => fail(code::GUARD, "BIGINT UNSIGNED value is out of range"),
             },
+            Statement::GuardReadOnly => match self.switches.read_only {
+                true => ok(),
+                false => fail(code::GUARD, "BIGINT UNSIGNED value is out of range"),
+            },
+            Statement::ListAckWaiters => {
+                let waiting = self.sessions.values().filter(|s| matches!(s.wait(), Some(Wait::Ack(..))));
+                Turn::Done(Reply::Holders(waiting.map(|session| session.id).collect()))
+            }
             Statement::AskProfile => Turn::Done(Reply::Profile(Profile {
                 flavor: self.flavor(),
                 version: self.spec.version.clone(),
@@ -205,6 +213,13 @@ impl SimServer {
             Statement::ListTableLocks => Turn::Done(Reply::Clients(self.table_lockers(now_ms))),
             Statement::KillConnection(target) => self.kill_connection(id, *target),
             Statement::KillQuery(target) => self.kill_query(id, *target),
+            Statement::KillAckWait(target, written) => match self.sessions.get(target).and_then(|s| s.wait())
+            {
+                Some(Wait::Ack(index, _)) if written.contains(&self.log.entries()[*index].txn.gtid) => {
+                    self.kill_query(id, *target)
+                }
+                _ => fail(code::NO_SUCH_THREAD, "Unknown query id"),
+            },
             Statement::ReadOnly(_) | Statement::SuperReadOnly(_) | Statement::OfflineMode(_) => {
                 self.switch(id, statement, wait, now_ms)
             }
@@ -388,7 +403,6 @@ impl SimServer {
             Statement::WriteProof(..) if !self.log.has_proof_schema() => {
                 fail(code::NO_SUCH_TABLE, "Table 'quorate.verified_write' doesn't exist")
             }
-            Statement::WriteProbe if self.switches.read_only => ok(),
             Statement::CreateProof(_) if self.log.has_proof_schema() => ok(),
             _ => self.commit(id, statement, now_ms),
         }
@@ -426,7 +440,7 @@ impl SimServer {
     fn commit(&mut self, id: u64, statement: &Statement, now_ms: u64) -> Turn {
         let payload = match statement {
             Statement::Insert(row) => Payload::Rows(vec![*row]),
-            Statement::LongUpdate(_) | Statement::WriteProbe => Payload::Update,
+            Statement::LongUpdate(_) | Statement::EmptyCommit => Payload::Update,
             Statement::CreateUser => Payload::User,
             Statement::CreateProof(part) => Payload::Proof(*part),
             Statement::WriteProof(recovery, epoch) => Payload::Verified(recovery.clone(), *epoch),

@@ -5,6 +5,7 @@ use super::{
     channel::Receiver,
     net::ServerNo,
     server::{Process, SimServer},
+    spec::Config,
     statement::{BackupLock, Thread},
 };
 
@@ -198,11 +199,9 @@ impl Fleet {
         self.alter(no, now_ms, |server| server.semi.source.timeout_ms = timeout_ms);
     }
 
-    /// Somebody makes a running replica acknowledge: the switch, and its receiver anew.
-    pub fn let_acknowledge(&mut self, no: ServerNo, now_ms: u64) {
-        self.alter(no, now_ms, |server| server.semi.replica_enabled = true);
-        self.stop_threads(no, Thread::Receiver, now_ms);
-        self.start_threads(no, Thread::Receiver, now_ms);
+    /// Changes the configuration file, which takes effect at the next start.
+    pub fn edit_config_file(&mut self, no: ServerNo, edit: impl FnOnce(&mut Config)) {
+        edit(&mut self.servers[no.0].spec.config);
     }
 
     /// Whether a replica's word to a server has waited since then to be sent again: after a cut that may take two minutes.

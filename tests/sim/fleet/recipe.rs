@@ -379,6 +379,7 @@ fn is_change(statement: &Statement) -> bool {
         Statement::LockWaitTimeout(_)
             | Statement::MaxStatementTime(_)
             | Statement::GuardNoWaiting
+            | Statement::GuardReadOnly
             | Statement::WaitForGtids(..)
             | Statement::AskOpening
             | Statement::MarkHolders(..)

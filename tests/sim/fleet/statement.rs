@@ -77,6 +77,10 @@ pub enum Statement {
     CheckIdentity(Identity),
     /// Raises an error while a commit waits for an acknowledgement.
     GuardNoWaiting,
+    /// Raises an error unless the server is read-only.
+    GuardReadOnly,
+    /// Lists the sessions whose commits wait for an acknowledgement.
+    ListAckWaiters,
     /// Which optional variables there are.
     AskProfile,
     /// The facts as the real reader reads them; `true` for a full inventory.
@@ -96,6 +100,8 @@ pub enum Statement {
     KillConnection(u64),
     /// `KILL QUERY`.
     KillQuery(u64),
+    /// `KILL QUERY ID` (MariaDB) of a session's waiting commit. The set stands for the query id: a later commit is not in it.
+    KillAckWait(u64, GtidSet),
 
     /// `SET GLOBAL read_only`.
     ReadOnly(bool),
@@ -153,8 +159,8 @@ pub enum Statement {
     CreateProof(ProofPart),
     /// The proof by a write: recovery and epoch.
     WriteProof(String, u64),
-    /// The probe write on an idle primary. It changes nothing on a read-only server.
-    WriteProbe,
+    /// A statement that is logged and changes nothing. Its acknowledgement covers all earlier commits.
+    EmptyCommit,
 }
 
 /// What a backup locks.
@@ -237,7 +243,7 @@ pub enum Reply {
     Profile(Profile),
     /// To [`Statement::TakeMark`]: `None` when it was taken, else who holds it (0: he ended just then).
     Mark(Option<u64>),
-    /// To [`Statement::MarkHolders`].
+    /// To [`Statement::MarkHolders`] and [`Statement::ListAckWaiters`]: connection ids.
     Holders(Vec<u64>),
     /// To [`Statement::ListClients`].
     Clients(Vec<Client>),

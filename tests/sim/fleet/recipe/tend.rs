@@ -3,13 +3,13 @@
 use quorate::{
     core::{
         plan::applied::is_applied,
-        step::{Chore, StepEnd},
+        step::{Chore, StepEnd, StepReport},
     },
     model::{facts::Receiver, gtid::GtidSet, server::Flavor},
 };
 
-use super::super::statement::{Statement, Thread};
-use super::{Run, Wire, channel, done};
+use super::super::statement::{Reply, Statement, Thread, code};
+use super::{Run, Stopped, Wire, channel, done};
 
 /// How long `Chore::ReadOnly` waits for running statements, in seconds.
 const LOCK_WAIT_S: u64 = 2;
@@ -27,8 +27,16 @@ impl<W: Wire> Run<'_, W> {
             Chore::WaitForAcks { acks: 0 } => self.stop_waiting_for_acks().await,
             Chore::WaitForAcks { acks } => self.enable_semi_sync(*acks).await,
             Chore::Unpair { channel } => self.unpair(channel).await,
-            Chore::WriteProbe => Ok(done(self.change_all(&[Statement::WriteProbe]).await?)),
-            // The remaining commands need binlog coordinates, accounts or a pair of primaries, which are not simulated.
+            Chore::WaitForAcksBestEffort { acks, timeout_ms } => {
+                self.wait_with_timeout(*acks, *timeout_ms).await
+            }
+            Chore::DisableSourceSide => Ok(done(
+                self.change_all(&[Statement::GuardReadOnly, Statement::SemiSyncSource(false)]).await?,
+            )),
+            Chore::ReleaseCommits { held } => self.release_commits(held).await,
+            // The real write has a session of its own, and only serves to show a commit queue, which is not simulated.
+            Chore::WriteProbe => Ok(StepEnd::Done(StepReport::default())),
+            // The remaining commands need binlog coordinates, accounts, persisted settings or a pair of primaries, which are not simulated.
             _ => Err(StepEnd::Refused { why: "not simulated".into() }),
         }
     }
@@ -100,6 +108,39 @@ impl<W: Wire> Run<'_, W> {
             facts = self.facts().await?;
         }
         Ok(done(facts))
+    }
+
+    async fn wait_with_timeout(&mut self, acks: u32, timeout_ms: u64) -> Result<StepEnd, StepEnd> {
+        self.check_acks(acks)?;
+        let mut statements = vec![Statement::SemiSyncTimeout(timeout_ms)];
+        statements.extend((self.flavor() == Flavor::MySql).then_some(Statement::SemiSyncWaitFor(acks)));
+        statements.push(Statement::SemiSyncSource(true));
+        Ok(done(self.change_all(&statements).await?))
+    }
+
+    /// Releases waiting commits that enough replicas hold: by a further commit on MySQL, and by `KILL QUERY` on MariaDB.
+    async fn release_commits(&mut self, held: &GtidSet) -> Result<StepEnd, StepEnd> {
+        if self.flavor() == Flavor::MySql {
+            return Ok(done(self.change_all(&[Statement::EmptyCommit]).await?));
+        }
+        loop {
+            let Reply::Holders(waiting) = self.ask(Statement::ListAckWaiters).await? else {
+                return Err(self.unknown("no list of waiting commits"));
+            };
+            let facts = self.facts().await?;
+            let is_held = held.contains(&facts.executed.position());
+            if waiting.is_empty() || !is_held || self.wire.left_ms() <= POLL_INTERVAL_MS * 4 {
+                return Ok(done(facts));
+            }
+            for id in waiting {
+                match self.change(&[Statement::KillAckWait(id, facts.executed.clone())]).await {
+                    Ok(_) => {}
+                    Err(Stopped::At(_, error)) if error.code == code::NO_SUCH_THREAD => {}
+                    Err(stopped) => return Err(self.ended(stopped)),
+                }
+            }
+            self.wire.sleep(POLL_INTERVAL_MS).await;
+        }
     }
 
     /// Switches the source side of semi-sync off, which reports success to every commit that waits.

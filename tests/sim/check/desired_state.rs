@@ -1,0 +1,67 @@
+//! Once all faults are over, the reconciler has undone what restarts did to semi-sync: the primary waits for as many
+//! acknowledgements as before and without a time limit, and no replica has the source side enabled.
+
+use quorate::core::structure::{Member, MemberState};
+
+use super::Check;
+use crate::{config_files::TIMEOUT_MAX_MS, fleet::ServerNo, trace::Event, world::World};
+
+/// The check; see the module's description.
+pub struct DesiredState;
+
+impl Check for DesiredState {
+    fn id(&self) -> &'static str {
+        "semi-sync survives restarts"
+    }
+
+    fn see(&mut self, _: u64, _: &Event, _: &World) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn end(&mut self, world: &World) -> Result<(), String> {
+        restored(world)
+    }
+}
+
+/// Checks that semi-sync is as it was when the cluster was adopted, wherever enough replicas are left for that.
+pub fn restored(world: &World) -> Result<(), String> {
+    let state = &world.group.state;
+    let (Some(acks), Some(primary)) = (world.semi_sync_acks, world.primary()) else { return Ok(()) };
+    let Some(cluster) = state.clusters.values().next().filter(|cluster| cluster.slot.is_none()) else {
+        return Ok(());
+    };
+    let source = world.fleet.server(primary);
+    let is_busy = state.operations.values().any(|operation| !operation.course.ended());
+    // Whether the primary takes writes and operations end is the convergence check's question.
+    if is_busy || !source.runs() || source.switches.read_only {
+        return Ok(());
+    }
+    let in_service = |member: &&Member| member.state == MemberState::Normal;
+    let members =
+        cluster.members.values().filter(in_service).filter_map(|member| world.server_at(&member.address));
+    let replicas: Vec<ServerNo> = members.filter(|no| *no != primary).collect();
+    if let Some(no) = replicas.iter().find(|no| world.fleet.server(**no).semi.source_enabled) {
+        return Err(format!("replica {} has the source side enabled", no.0));
+    }
+    let is_served = |no: &&ServerNo| {
+        let identity = world.fleet.server(**no).spec.identity();
+        source.dumps.iter().any(|dump| dump.replica == identity && dump.began_ms + REPAIR_MS <= world.now)
+    };
+    if replicas.iter().filter(is_served).count() < acks as usize {
+        return Ok(());
+    }
+    let semi = &source.semi;
+    if !semi.source_enabled || semi.source.timeout_ms != TIMEOUT_MAX_MS || semi.source.wait_for != acks {
+        return Err(format!(
+            "the primary, server {}, should wait for {acks} replicas, and has {semi:?}",
+            primary.0
+        ));
+    }
+    match source.semi_sync_clients() {
+        ackers if ackers < acks => Err(format!("{ackers} replicas acknowledge, and commits wait for {acks}")),
+        _ => Ok(()),
+    }
+}
+
+/// How long the reconciler may take to use a replica that has connected, in milliseconds.
+const REPAIR_MS: u64 = 10_000;
