@@ -2,6 +2,7 @@
 //! the cases of a peer (`tests/cases/analysis`). One builder makes clusters and observations for both.
 
 mod access;
+mod desired;
 mod fleet;
 mod peer;
 mod properties;

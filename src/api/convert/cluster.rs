@@ -177,7 +177,11 @@ fn in_tree_order(cluster: &Cluster) -> Vec<(&Member, u32)> {
     let mut roots: Vec<&Member> = cluster
         .members
         .values()
-        .filter(|m| m.source.as_ref().is_none_or(|source| !cluster.members.contains_key(source)))
+        // The primary is a root even if it replicates from its co-primary.
+        .filter(|m| {
+            cluster.primary.as_ref() == Some(&m.server)
+                || m.source.as_ref().is_none_or(|source| !cluster.members.contains_key(source))
+        })
         .collect();
     roots.sort_by_key(|m| (cluster.primary.as_ref() != Some(&m.server), m.address.to_string()));
     let mut seen = BTreeSet::new();

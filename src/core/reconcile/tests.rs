@@ -1,1 +1,52 @@
-//! Tests of the rules.
+//! Table tests of the rules. Each case changes a healthy cluster, and says what one rule must then do.
+
+mod pacing;
+mod records;
+mod repairs;
+mod semi_sync;
+mod world;
+
+use self::world::World;
+use super::rules::{CLUSTER_RULES, GROUP_RULES};
+
+/// What happened, and a part of the task that the rule ends with. [`NOTHING`] means that the rule must not act.
+type Case = (&'static str, fn(&mut World), &'static str);
+/// The name of a rule, and its cases.
+type Table = (&'static str, &'static [Case]);
+
+const NOTHING: &str = "no task";
+
+fn tables() -> impl Iterator<Item = &'static Table> {
+    [semi_sync::TABLES, repairs::TABLES, records::TABLES].into_iter().flatten()
+}
+
+#[test]
+fn each_rule_acts_as_its_table_says() {
+    let mut wrong = Vec::new();
+    for (rule, cases) in tables() {
+        for (title, change, expected) in *cases {
+            let mut world = World::healthy();
+            change(&mut world);
+            let task = world.task_of(rule).map_or_else(|| NOTHING.to_owned(), |task| format!("{task:?}"));
+            if !task.contains(expected) {
+                wrong.push(format!("{rule}: {title}: expected `{expected}`, got {task}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn each_rule_has_a_case_in_which_it_acts_and_rests_on_a_healthy_cluster() {
+    let names = CLUSTER_RULES
+        .iter()
+        .map(|rule| rule.pacing.name)
+        .chain(GROUP_RULES.iter().map(|rule| rule.pacing.name));
+    for name in names {
+        let mut cases = tables().filter(|(rule, _)| *rule == name).flat_map(|(_, cases)| *cases);
+        assert!(cases.any(|(_, _, expected)| *expected != NOTHING), "`{name}` has no table");
+        if name != "kill the sessions of earlier leaders" {
+            assert_eq!(World::healthy().task_of(name), None, "{name}");
+        }
+    }
+}

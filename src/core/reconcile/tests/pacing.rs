@@ -1,0 +1,79 @@
+//! Tests of when a rule that applies may act.
+
+use super::world::{NOW_MS, World};
+use crate::core::{
+    reconcile::{Memory, Outcome, reconcile},
+    refusal::Refusal,
+};
+
+/// Runs a pass every 100 ms for `for_ms` and ends each intent of `rule` with `outcome`. Returns when the intents came, and how
+/// many failures were reported.
+fn attempts(world: &mut World, rule: &str, for_ms: u64, outcome: Option<Outcome>) -> (Vec<u64>, usize) {
+    let (mut memory, mut times, mut reports) = (Memory::default(), Vec::new(), 0);
+    for elapsed_ms in (0..for_ms).step_by(100) {
+        let now_ms = NOW_MS + elapsed_ms;
+        world.observations.values_mut().for_each(|seen| seen.answered_ms = Some(now_ms));
+        for intent in reconcile(&world.state, &world.view(now_ms), &mut memory) {
+            if intent.key.rule == rule {
+                times.push(elapsed_ms);
+                reports += outcome
+                    .clone()
+                    .and_then(|outcome| memory.finish(&intent.key, outcome, now_ms))
+                    .iter()
+                    .count();
+            }
+        }
+    }
+    (times, reports)
+}
+
+fn without_semi_sync() -> World {
+    let mut world = World::healthy();
+    world.source_side(1, false);
+    world
+}
+
+const RESTORE: &str = "restore semi-sync on the primary";
+
+#[test]
+fn a_refused_repair_backs_off_and_is_reported_once() {
+    let (times, reports) =
+        attempts(&mut without_semi_sync(), RESTORE, 190_000, Some(Refusal::OnlyObserves.into()));
+    assert_eq!(times, [0, 2_000, 6_000, 14_000, 30_000, 62_000, 122_000, 182_000]);
+    assert_eq!(reports, 1);
+}
+
+#[test]
+fn a_repair_that_does_not_help_backs_off_too() {
+    assert_eq!(
+        attempts(&mut without_semi_sync(), RESTORE, 10_000, Some(Outcome::Done)),
+        (vec![0, 2_000, 6_000], 0)
+    );
+}
+
+#[test]
+fn a_repair_behind_another_operation_is_retried_soon_and_not_reported() {
+    let held = Refusal::Held { server: "db1".into(), by: "operation 1".into() };
+    assert_eq!(attempts(&mut without_semi_sync(), RESTORE, 500, Some(held.into())), (vec![0, 200, 400], 0));
+}
+
+#[test]
+fn nothing_starts_twice_and_nothing_starts_during_a_recovery() {
+    let mut world = without_semi_sync();
+    assert_eq!(attempts(&mut world, RESTORE, 10_000, None).0, [0]);
+    world.cluster().slot = Some(9);
+    assert_eq!(reconcile(&world.state, &world.view(NOW_MS), &mut Memory::default()), []);
+}
+
+#[test]
+fn a_condition_must_last_and_a_periodic_task_keeps_its_interval() {
+    let mut world = World::healthy();
+    world.add(4);
+    assert_eq!(attempts(&mut world, "adopt the observed settings", 1_100, None).0, [1_000]);
+    world.state.policy.binlog_marks_ms = 300;
+    world.facts(2).channels[0].by_gtid = false;
+    assert_eq!(
+        attempts(&mut world, "write a Pseudo-GTID marker", 1_000, Some(Outcome::Done)).0,
+        [0, 300, 600, 900]
+    );
+}

@@ -1,0 +1,87 @@
+//! The tables of the rules that keep the records of members and of the group.
+
+use super::{
+    NOTHING, Table,
+    world::{NOW_MS, World},
+};
+use crate::{
+    core::{
+        analysis::{Code, observation::AttemptEnd},
+        samples::{self, id},
+    },
+    model::{facts::ListedReplica, server::Flavor},
+};
+
+/// The primary lists server `n` at the address of server 4.
+fn list(w: &mut World, n: u32) {
+    let entry =
+        ListedReplica { server_id: n, address: Some(samples::address(4)), server_uuid: Some(id(n).0) };
+    w.facts(1).replicas = Some(vec![entry]);
+    w.outsiders.insert(samples::address(4), samples::facts(Flavor::MySql, n));
+}
+
+fn stranger(w: &mut World, seen: String) {
+    w.seen(2).last_attempt = Some((NOW_MS, AttemptEnd::WrongIdentity { seen }));
+}
+
+/// An operator promoted server 2 by hand.
+fn promoted_by_hand(w: &mut World) {
+    w.set_read_only(1, true);
+    w.set_read_only(2, false);
+    w.facts(2).channels.clear();
+    w.facts(1).channels = vec![samples::channel(Flavor::MySql, 2)];
+    w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)];
+}
+
+/// Servers 2 and 3 are the datacenter `east`, and both are down.
+fn lost_datacenter(w: &mut World) {
+    for n in [2, 3] {
+        w.member(n).datacenter = Some("east".into());
+        w.kill(n);
+        w.others_see.insert((Code::UnreachableReplica, id(n)));
+    }
+}
+
+#[rustfmt::skip]
+pub const TABLES: &[Table] = &[
+    ("adopt a primary", &[
+        ("one server is writable", |w| w.cluster().primary = None, "SetPrimary"),
+        ("a member does not answer", |w| { w.cluster().primary = None; w.kill(3); }, NOTHING),
+    ]),
+    ("follow a primary that was changed by hand", &[
+        ("all members agree", promoted_by_hand, "FollowPrimary"),
+        ("the old one is still writable", |w| { promoted_by_hand(w); w.set_read_only(1, false); }, NOTHING),
+    ]),
+    ("report an unclear primary", &[("two are writable", |w| { promoted_by_hand(w); w.set_read_only(1, false); w.facts(1).channels.clear(); }, "Alert")]),
+    ("record changed members", &[
+        ("a replica was moved by hand", |w| w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)], "db3:3306 replicates from db2:3306"),
+        ("another server answers", |w| stranger(w, "mysql server_id 77".into()), "Changed"),
+        ("that very server was confirmed since", |w| stranger(w, samples::identity(Flavor::MySql, 2).to_string()), NOTHING),
+    ]),
+    ("recognise a server", &[("another MariaDB server answers", |w| {
+        w.cluster().flavor = Flavor::MariaDb;
+        stranger(w, "mariadb server_id 77".into());
+        w.outsiders.insert(samples::address(2), samples::facts(Flavor::MariaDb, 77));
+    }, "Changed")]),
+    ("adopt a listed replica", &[
+        ("it is new", |w| list(w, 4), "new replica db4:3306"),
+        ("it replicates from elsewhere", |w| { list(w, 4); w.outsiders.values_mut().for_each(|facts| facts.channels.clear()); }, "Fail"),
+        ("a member that answers is listed at another address", |w| list(w, 3), NOTHING),
+        ("a member has moved", |w| { list(w, 3); w.kill(3); }, "db3:3306 is at db4:3306 now"),
+    ]),
+    ("ask servers for their datacenter", &[
+        ("they answer", |w| w.state.policy.datacenter_query = Some("SELECT east".into()), "RecordSites"),
+        ("the query is wrong", |w| w.state.policy.datacenter_query = Some("SELCT".into()), "syntax error"),
+    ]),
+    ("raise the feature level", &[
+        ("one voter understands less", |w| { w.state.feature_level = 1; w.levels.insert(2, 7); }, "level: 7"),
+        ("one voter does not answer", |w| { w.state.feature_level = 1; w.levels.remove(&2); }, "Fail"),
+        ("a node without a vote understands less", |w| { w.state.feature_level = 6; w.levels.extend([(3, 7), (9, 1)]); }, "level: 7"),
+    ]),
+    ("give the group an id", &[("it has none", |w| w.state.group_id = None, "UpdateMembers")]),
+    ("let expiries take effect", &[("a downtime is over", |w| w.downtime(2), "Tick")]),
+    ("report a datacenter's reachability", &[
+        ("a majority reaches none of it", lost_datacenter, "datacenter east is lost"),
+        ("the other nodes reach it", |w| { lost_datacenter(w); w.others_see.clear(); }, NOTHING),
+    ]),
+];

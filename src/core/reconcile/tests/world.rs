@@ -1,0 +1,305 @@
+//! A cluster for the tests of the rules: the MySQL primary 1, whose commits wait for one of the replicas 2 and 3.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use crate::{
+    core::{
+        analysis::{
+            ailing::Ailing,
+            observation::{AttemptEnd, Observation},
+        },
+        plan::marks::Marks,
+        reconcile::{
+            ClusterView, GroupView, Response, Task,
+            context::{Context, GroupContext},
+            memory::History,
+            rules::{CLUSTER_RULES, GROUP_RULES, Gate},
+        },
+        replicated::{Decision, Ending, Phase, Recovery, State, state::FEATURE_LEVEL},
+        samples::{self, id},
+        structure::{
+            Cluster, Durability, Member, Pause,
+            desired::{Desired, FOREVER_MS, SemiSyncGoal},
+            starts::{PrimaryRun, ServerStart, WriteMode},
+        },
+    },
+    model::{
+        access::{Access, Login},
+        address::Address,
+        boot::BootObservation,
+        facts::{SemiSync, ServerFacts},
+        grants::Grants,
+        gtid::GtidSet,
+        server::{Flavor, ServerId},
+    },
+};
+
+pub const NOW_MS: u64 = 100_000;
+
+pub struct World {
+    pub state: State,
+    pub observations: BTreeMap<ServerId, Observation>,
+    pub watermarks: Marks,
+    pub history: History,
+    /// The problems that nodes 2 and 3 report.
+    pub others_see: Ailing,
+    /// Servers that answer a reading and are not members.
+    pub outsiders: BTreeMap<Address, ServerFacts>,
+    /// The feature levels that nodes 2 and 3 report.
+    pub levels: BTreeMap<u64, u32>,
+    pub moving: BTreeSet<ServerId>,
+}
+
+/// Returns the primary's transactions 1 to `last`.
+pub fn written(last: u32) -> GtidSet {
+    samples::set(&format!("{}:1-{last}", id(1)))
+}
+
+fn semi_sync(is_primary: bool) -> SemiSync {
+    SemiSync {
+        source_enabled: Some(is_primary),
+        source_status: Some(is_primary),
+        source_timeout_ms: Some(FOREVER_MS),
+        source_wait_no_replica: Some(true),
+        source_wait_for: Some(1),
+        source_clients: Some(if is_primary { 2 } else { 0 }),
+        source_waiting: Some(0),
+        replica_enabled: Some(!is_primary),
+        replica_status: Some(!is_primary),
+        ..SemiSync::default()
+    }
+}
+
+impl World {
+    pub fn healthy() -> Self {
+        let mut cluster = samples::cluster(Flavor::MySql, 3);
+        cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![id(2), id(3)] };
+        let ackers = (1..=3).map(|n| (id(n), true)).collect();
+        cluster.desired = Desired { semi_sync: SemiSyncGoal::On { acks: 1 }, ackers, ..Desired::default() };
+        cluster.starts.primary = Some(PrimaryRun { epoch: 1, started_at_s: 1, mode: WriteMode::Writable });
+        let mut state =
+            State { feature_level: FEATURE_LEVEL, group_id: Some("0a".into()), ..State::default() };
+        state.voters = (1..=3).map(|node| (node, String::new())).collect();
+        state.policy.write_probe_interval_ms = 0;
+        state.clusters.insert(cluster.id.clone(), cluster);
+        let mut world = Self {
+            state,
+            observations: BTreeMap::new(),
+            watermarks: Marks::new(),
+            history: History::default(),
+            others_see: Ailing::new(),
+            outsiders: BTreeMap::new(),
+            levels: [(2, FEATURE_LEVEL), (3, FEATURE_LEVEL)].into(),
+            moving: BTreeSet::new(),
+        };
+        (1..=3).for_each(|n| world.add(n));
+        world
+    }
+
+    /// Adds a healthy member. It is not recorded as an acker.
+    pub fn add(&mut self, n: u32) {
+        let facts = ServerFacts {
+            semi_sync: semi_sync(n == 1),
+            executed: written(10),
+            ..samples::facts(Flavor::MySql, n)
+        };
+        let seen = Observation {
+            watched_since_ms: Some(0),
+            answered_ms: Some(NOW_MS),
+            last_attempt: Some((NOW_MS, AttemptEnd::Answered)),
+            source_heard_ms: Some(NOW_MS),
+            boot: BootObservation::update(None, None, &facts),
+            facts: Some(Arc::new(facts)),
+            ..Observation::default()
+        };
+        self.observations.insert(id(n), seen);
+        self.cluster().members.insert(id(n), samples::member(Flavor::MySql, n));
+        self.cluster()
+            .starts
+            .servers
+            .insert(id(n), ServerStart { started_at_s: 1, ..ServerStart::default() });
+    }
+
+    pub fn cluster(&mut self) -> &mut Cluster {
+        self.state.clusters.values_mut().next().unwrap()
+    }
+
+    pub fn member(&mut self, n: u32) -> &mut Member {
+        self.cluster().members.get_mut(&id(n)).unwrap()
+    }
+
+    pub fn seen(&mut self, n: u32) -> &mut Observation {
+        self.observations.get_mut(&id(n)).unwrap()
+    }
+
+    pub fn facts(&mut self, n: u32) -> &mut ServerFacts {
+        Arc::make_mut(self.seen(n).facts.as_mut().unwrap())
+    }
+
+    pub fn semi(&mut self, n: u32) -> &mut SemiSync {
+        &mut self.facts(n).semi_sync
+    }
+
+    pub fn kill(&mut self, n: u32) {
+        (self.seen(n).answered_ms, self.seen(n).last_attempt) =
+            (Some(0), Some((NOW_MS, AttemptEnd::Refused)));
+        self.history.unreachable.insert(id(n));
+    }
+
+    pub fn downtime(&mut self, n: u32) {
+        self.state.downtimes.insert(id(n), Pause { by: "t".into(), why: "t".into(), until_ms: NOW_MS });
+    }
+
+    pub fn set_read_only(&mut self, n: u32, on: bool) {
+        (self.facts(n).read_only, self.facts(n).super_read_only) = (on, Some(on));
+    }
+
+    pub fn source_side(&mut self, n: u32, on: bool) {
+        (self.semi(n).source_enabled, self.semi(n).source_status) = (Some(on), Some(on));
+    }
+
+    /// Switches a replica's acknowledgements off, and lets the primary count it no longer.
+    pub fn silence(&mut self, n: u32) {
+        (self.semi(n).replica_enabled, self.semi(n).replica_status) = (Some(false), Some(false));
+        self.semi(1).source_clients = self.semi(1).source_clients.map(|clients| clients - 1);
+    }
+
+    /// Makes the server's current facts the first reading of a new run.
+    pub fn restart(&mut self, n: u32) {
+        (self.facts(n).started_at_s, self.facts(n).uptime_s) = (Some(500), Some(1));
+        self.seen(n).boot = BootObservation::update(None, None, self.facts(n));
+    }
+
+    pub fn follow(&mut self, n: u32, source: u32) {
+        self.facts(n).channels = vec![samples::channel(Flavor::MySql, source)];
+        self.member(n).source = Some(id(source));
+    }
+
+    /// Gives a server the result of an inspection.
+    pub fn inspect(&mut self, n: u32, grants: &str, settings: &[(&str, &str)]) {
+        let access = Access {
+            flavor: Flavor::MySql,
+            version: self.facts(n).version.clone(),
+            account: String::new(),
+            grants: Some(Grants::parse([format!("GRANT {grants} ON *.* TO `quorate`@`%`").as_str()])),
+            replication: Login::Unknown { why: String::new() },
+            offers_tls: false,
+            demands_tls: false,
+            channels: Vec::new(),
+            has_events: false,
+            movers: Vec::new(),
+            clock_off_ms: None,
+            settings: settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        };
+        self.seen(n).access = Some(Arc::new(access));
+    }
+
+    /// Records that failover 5 replaced server 3 by the current primary.
+    pub fn after_failover(&mut self) -> &mut Recovery {
+        self.cluster().epoch = 2;
+        let decision = serde_json::json!({
+            "candidate": samples::member(Flavor::MySql, 1).target(), "channel": "", "must_hold": written(1), "lost": written(1),
+            "semi_sync_acks": null, "ackers": [], "siblings": [], "considered": [],
+        });
+        let recovery = Recovery {
+            id: 5,
+            old_primary: samples::member(Flavor::MySql, 3).target(),
+            phase: Phase::Ended,
+            ending: Some(Ending::Succeeded),
+            ended_ms: Some(0),
+            decision: Some(serde_json::from_value::<Decision>(decision).unwrap()),
+            ..samples::recovery(Flavor::MySql)
+        };
+        self.state.recoveries.entry(5).or_insert(recovery)
+    }
+
+    pub fn view(&self, now_ms: u64) -> ClusterView<'_> {
+        ClusterView {
+            cluster: self.state.clusters.values().next().unwrap(),
+            observations: &self.observations,
+            watermarks: &self.watermarks,
+            moving: &self.moving,
+            changed_ms: 0,
+            is_settling: false,
+            now_ms,
+            node: 1,
+            term: 1,
+            own_name: "quorate",
+        }
+    }
+
+    fn read(&self, address: &Address) -> Result<ServerFacts, String> {
+        let member = self
+            .view(NOW_MS)
+            .cluster
+            .member_at(address)
+            .filter(|m| !self.history.unreachable.contains(&m.server));
+        let of_member = || self.observations[&member?.server].facts.as_deref();
+        self.outsiders.get(address).or_else(of_member).cloned().ok_or_else(|| "connection refused".to_owned())
+    }
+
+    /// Answers a task that only reads.
+    fn respond(&self, task: &Task) -> Option<Response> {
+        Some(match task {
+            Task::Read(batches) => {
+                let read =
+                    batches.iter().flatten().map(|address| (address.clone(), self.read(address))).collect();
+                Response::Facts { read, unique: "u".into() }
+            }
+            Task::Query { addresses, sql } => {
+                let row = || {
+                    sql.strip_prefix("SELECT ")
+                        .map(|value| vec![Some(value.to_owned())])
+                        .ok_or("syntax error".to_owned())
+                };
+                Response::Rows(addresses.iter().map(|address| (address.clone(), row())).collect())
+            }
+            Task::AskProblems(_) => {
+                Response::Problems([(2, self.others_see.clone()), (3, self.others_see.clone())].into())
+            }
+            Task::AskLevels => Response::Levels(self.levels.clone()),
+            _ => return None,
+        })
+    }
+
+    /// Returns the task that a rule ends with for its first finding, after its readings were answered.
+    pub fn task_of(&self, name: &str) -> Option<Task> {
+        if let Some(rule) = CLUSTER_RULES.iter().find(|rule| rule.pacing.name == name) {
+            let view = self.view(NOW_MS);
+            let cx = Context::new(&self.state, &view, &self.history);
+            let found = (rule.find)(&cx)
+                .into_iter()
+                .next()
+                .filter(|_| rule.gate == Gate::Always || cx.may_repair())?;
+            return match self.respond(&found.task) {
+                Some(response) => rule.resume.unwrap()(&cx, &found.subject, response),
+                None => Some(found.task),
+            };
+        }
+        let rule = GROUP_RULES
+            .iter()
+            .find(|rule| rule.pacing.name == name)
+            .unwrap_or_else(|| panic!("no rule `{name}`"));
+        let (voters, datacenters) = ([1, 2, 3].into(), BTreeMap::new());
+        let view = GroupView {
+            node: 1,
+            voters: &voters,
+            datacenters: &datacenters,
+            log_now_ms: Some(NOW_MS),
+            now_ms: NOW_MS,
+        };
+        let cx = GroupContext {
+            state: &self.state,
+            view: &view,
+            unreachable: self.history.unreachable.iter().collect(),
+        };
+        let found = (rule.find)(&cx).into_iter().next()?;
+        match self.respond(&found.task) {
+            Some(response) => rule.resume.unwrap()(&cx, &found.subject, response),
+            None => Some(found.task),
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! The desired state in the words of the scenario tables: `wants_acks=N`, `unknown_acker` and `wants_pair=SERVER` of the primary;
+//! `wants_ack=on|off` and `ack=on|off` of a replica.
+
+use quorate::{
+    core::structure::{
+        Durability,
+        desired::{FOREVER_MS, SemiSyncGoal},
+    },
+    model::server::ServerId,
+};
+
+use crate::fleet::Fleet;
+
+/// Applies the word if it is one of these, and returns whether it was.
+pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
+    let server = ServerId(name.into());
+    match word {
+        "wants_acks" => {
+            fleet.cluster.desired.semi_sync = SemiSyncGoal::On { acks: value.parse().expect("a number") };
+            fleet.facts(name).semi_sync.source_timeout_ms = Some(FOREVER_MS);
+        }
+        "wants_ack" => drop(fleet.cluster.desired.ackers.insert(server, value == "on")),
+        "ack" => fleet.facts(name).semi_sync.replica_enabled = Some(value == "on"),
+        "wants_pair" => fleet.cluster.desired.pair = Some([server, ServerId(value.into())]),
+        "unknown_acker" => {
+            fleet.cluster.durability =
+                Durability::SemiSync { acks: 1, ackers: vec![Durability::unknown_acker(1)] };
+        }
+        _ => return false,
+    }
+    true
+}
