@@ -19,7 +19,9 @@ pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
             fleet.cluster.desired.semi_sync = SemiSyncGoal::On { acks: value.parse().expect("a number") };
             fleet.facts(name).semi_sync.source_timeout_ms = Some(FOREVER_MS);
         }
-        "wants_ack" => drop(fleet.cluster.desired.ackers.insert(server, value == "on")),
+        "wants_ack" => {
+            fleet.cluster.desired.ackers.insert(server, value == "on");
+        }
         "ack" => fleet.facts(name).semi_sync.replica_enabled = Some(value == "on"),
         "wants_pair" => fleet.cluster.desired.pair = Some([server, ServerId(value.into())]),
         "unknown_acker" => {

@@ -94,7 +94,7 @@ pub const TABLES: &[Table] = &[
         ("policy chooses the ackers", |w| { w.silence(3); w.state.policy.semi_sync_ackers = Ackers::Exact; }, NOTHING),
         ("the only acker is in downtime", |w| { w.silence(3); w.state.policy.semi_sync_ackers = Ackers::Exact; w.downtime(2); }, "on db3"),
         ("it was switched off by hand", |w| { w.silence(3); w.state.policy.semi_sync_ackers = Ackers::AsTheyAre; }, NOTHING),
-        ("an operator switched it off", |w| drop(w.cluster().desired.ackers.insert(id(3), false)), "disable the replica side"),
+        ("an operator switched it off", |w| { w.cluster().desired.ackers.insert(id(3), false); }, "disable the replica side"),
         ("but it is the last one", |w| { w.cluster().desired.ackers.insert(id(3), false); w.kill(2); }, NOTHING),
     ]),
     ("disable the source side of semi-sync on a replica", &[

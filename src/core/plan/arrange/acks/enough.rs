@@ -220,10 +220,11 @@ mod tests {
         cluster.desired.ackers = (2..=4).map(|n| (id(n), true)).collect();
         let mut facts: Facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
         facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
-        let reading = Reading::begin(&cluster);
+        let mut reading = Reading::begin(&cluster);
         let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
         change(&mut state, &mut facts);
-        match wish::start(&state, &Reading { facts, ..reading }, wish) {
+        reading.facts = facts;
+        match wish::start(&state, &reading, wish) {
             Ok((start, _)) => format!("planned {:?}", start.stages.first()),
             Err(refusal) => refusal.to_string(),
         }
