@@ -37,6 +37,8 @@ use crate::{
 
 /// Facts that are older than this are not acted on.
 pub(super) const FRESH_MS: u64 = 5_000;
+/// A probe that was under way when an operation ended has been followed by a new one after this long.
+const REPROBE_MS: u64 = 300;
 /// The timeout of a step that changes a setting or writes one statement.
 const STEP_TIMEOUT_MS: u64 = 2_000;
 
@@ -70,6 +72,12 @@ impl ClusterView<'_> {
         self.observations
             .iter()
             .filter(|(_, seen)| matches!(seen.last_attempt, Some((_, AttemptEnd::Answered))))
+    }
+
+    /// Returns whether every server that answers has been read since the last recovery or operation. Dead ones are not waited for.
+    pub(super) fn is_settled(&self) -> bool {
+        let has_answered = |(_, seen): (_, &Observation)| seen.answered_ms >= Some(self.changed_ms);
+        !self.is_settling || self.now_ms >= self.changed_ms + REPROBE_MS && self.answered().all(has_answered)
     }
 
     /// Returns copies of the facts of the members that answered their last probe.
@@ -160,7 +168,7 @@ impl<'a> Context<'a> {
         let has_ended =
             |server: &ServerId| open().all(|operation| operation.holds().all(|held| held != server));
         let is_comparable = self.state.feature_level >= DESIRED_STATE_LEVEL
-            && !self.view.is_settling
+            && self.view.is_settled()
             && !self.view.moving.iter().any(has_ended)
             && !open().flat_map(|operation| operation.stages.iter().flatten()).any(changes_settings);
         is_comparable.then_some(&self.cluster.desired)

@@ -12,7 +12,7 @@ use crate::{
             durability, mend,
             outside::{self, Outside},
         },
-        replicated::{Change, Ending, EventKind, command::MENDING_LEVEL},
+        replicated::{Change, Ending, EventKind, command::MENDING_LEVEL, state::DESIRED_STATE_LEVEL},
         step::Chore,
         structure::{
             Durability, Member,
@@ -88,7 +88,9 @@ fn lost_its_read_only(cx: &Context<'_>, facts: &ServerFacts) -> bool {
 /// Finds that the primary restarted or that its `read_only` changed. The record tells a restart from an operator's decision,
 /// also for the next leader.
 pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((_, facts)) = cx.desired().and(cx.primary()) else { return Vec::new() };
+    let Some((_, facts)) = cx.primary().filter(|_| cx.state.feature_level >= DESIRED_STATE_LEVEL) else {
+        return Vec::new();
+    };
     let Some(started_at_s) = facts.started_at_s.filter(|_| !lost_its_read_only(cx, facts)) else {
         return Vec::new();
     };

@@ -179,7 +179,7 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds read-only replicas whose own source side makes the applier wait for acknowledgements that nobody gives. A writable
 /// one is fenced first, which releases its applier too.
 pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
-    if cx.state.feature_level < DESIRED_STATE_LEVEL || cx.view.is_settling || cx.cluster.primary.is_none() {
+    if cx.state.feature_level < DESIRED_STATE_LEVEL || !cx.view.is_settled() || cx.cluster.primary.is_none() {
         return Vec::new();
     }
     let applies = |(member, facts): &(&Member, &ServerFacts)| {

@@ -104,7 +104,11 @@ impl State {
             }
             Change::RecordIntent { recovery } => self.record_intent(context, *recovery),
             Change::TakeBack { recovery, why } => self.take_back(context, *recovery, why),
-            Change::Publish { recovery } => self.publish(context, *recovery),
+            Change::Publish { recovery } => {
+                let done = self.publish(context, *recovery)?;
+                self.record_promotion(*recovery);
+                Ok(done)
+            }
             Change::RecordSteps { recovery, steps } => self.record_steps(*recovery, steps),
             Change::FinishRecovery { recovery, ending, reason, left_behind, repointed, candidate_open } => {
                 let done =

@@ -73,6 +73,36 @@ impl State {
             let mut desired = cluster.desired.clone();
             follow_command(&mut desired, cluster, operation);
             cluster.desired = desired;
+            let opens = |job: &Job| {
+                cluster.primary.as_ref() == Some(&job.server)
+                    && matches!(job.deed, Deed::Tend { chore: Chore::ReadOnly { on: false }, .. })
+            };
+            // The operation may have failed on that server, if it was an automatic repair.
+            let has_failed = operation.steps.iter().any(|step| !step.outcome.starts_with("done"));
+            if let Some(run) =
+                cluster.primary_run().filter(|_| operation.stages.iter().flatten().any(opens) && !has_failed)
+            {
+                cluster.starts.primary = Some(PrimaryRun { mode: WriteMode::Writable, ..run });
+            }
+        }
+    }
+
+    /// Records that the server which a recovery has published is writable, in case it crashes before the reconciler sees that.
+    pub(super) fn record_promotion(&mut self, recovery: u64) {
+        let Some(cluster) =
+            self.recoveries.get(&recovery).and_then(|recovery| self.clusters.get_mut(&recovery.cluster))
+        else {
+            return;
+        };
+        // Starts are recorded only from `DESIRED_STATE_LEVEL` on.
+        if let Some(start) = cluster.primary.as_ref().and_then(|primary| cluster.starts.servers.get(primary))
+        {
+            let run = PrimaryRun {
+                epoch: cluster.epoch,
+                started_at_s: start.started_at_s,
+                mode: WriteMode::Writable,
+            };
+            cluster.starts.primary = Some(run);
         }
     }
 
