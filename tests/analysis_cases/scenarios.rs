@@ -245,7 +245,9 @@ fn of_server(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
         "replaced" => state(fleet, MemberState::Replaced),
         "order" => fleet.order(name, value),
         "from" => {}
-        _ if access::word(fleet, name, word, value) || suits::word(fleet, name, word, value) || crate::desired::word(fleet, name, word, value) => {}
+        _ if access::word(fleet, name, word, value)
+            || suits::word(fleet, name, word, value)
+            || crate::desired::word(fleet, name, word, value) => {}
         _ => of_facts(fleet, name, word, value),
     }
 }
