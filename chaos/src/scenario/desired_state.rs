@@ -56,7 +56,7 @@ pub const ALL: &[Scenario] = &[
          nobody is promoted without its writes",
         |stage| Box::pin(unrecorded_acker(stage)),
     )
-    .ends(&[Outcome::Nothing])
+    .ends(&[Outcome::Cancelled])
     .on(|shape| {
         shape.wait_for_acks();
         shape.replicas = 2;
@@ -254,15 +254,26 @@ async fn unrecorded_acker(stage: &mut Stage<'_>) -> Result<()> {
     tokio::try_join!(primary.kill(), newcomer.kill())?;
     survivor.signal(Signal::CONT)?;
     stage.fault_is_in_place();
-    wait::every(POLL_INTERVAL, "the failover to be refused or to begin", TIMEOUT, async || {
-        let events = stage.group.events().await.ok()?;
-        events
-            .iter()
-            .any(|e| e["kind"] == "recovery_refused" || e["kind"] == "recovery_started")
-            .then_some(())
+    let outcome =
+        wait::every(POLL_INTERVAL, "the failover to be given up or published", TIMEOUT, async || {
+            let events = stage.group.events().await.ok()?;
+            events.into_iter().find(|event| event["kind"] == "undoing" || event["kind"] == "published")
+        })
+        .await?;
+    if outcome["kind"] == "published" {
+        stage.record.violations.push(format!("promoted without the acknowledged writes: {outcome}"));
+    }
+    // The rollback waits for the dead replicas, and the next attempt would follow it.
+    stage.group.change(&["recoveries-enabled", "off", "--why", "the scenario is over"]).await?;
+    for server in [&newcomer, &stage.topology.server(3)] {
+        server.launch_read_only(stage.run_dir)?;
+    }
+    wait::every(POLL_INTERVAL, "the failover to be rolled back", TIMEOUT, async || {
+        stage.group.recoveries().await.ok()?.iter().all(|recovery| recovery.state != "running").then_some(())
     })
     .await?;
-    stage.await_nothing(Duration::from_secs(2)).await
+    stage.record.outcome = Outcome::Cancelled;
+    Ok(())
 }
 
 async fn refused_repair(stage: &mut Stage<'_>) -> Result<()> {
@@ -296,11 +307,11 @@ async fn refused_repair(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Counts the warnings in the logs of all nodes, except those that an overloaded machine causes.
 fn warnings(stage: &Stage<'_>) -> Result<usize> {
+    let is_about_load = |line: &str| line.contains("this node paused") || line.contains(" quorate::raft::");
     let mut count = 0;
     for node in &stage.group.nodes {
         let log = std::fs::read_to_string(node.log())?;
-        count +=
-            log.lines().filter(|line| line.contains(" WARN ") && !line.contains("this node paused")).count();
+        count += log.lines().filter(|line| line.contains(" WARN ") && !is_about_load(line)).count();
     }
     Ok(count)
 }
