@@ -70,7 +70,7 @@ pub(super) fn unclear(cx: &Context<'_>) -> Vec<Finding> {
         server: None,
         text: why.clone(),
     };
-    vec![Finding::new(Task::Propose(note)).version(why)]
+    vec![Finding::new(Task::Propose(note)).version((why, cx.cluster.generation))]
 }
 
 /// Returns whether the primary has restarted since its run was recorded.

@@ -49,7 +49,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         code: Code::BrokenPair,
         class: Class::Settings,
         severity: Severity::Warning,
-        repair: Repair::AdjustAckers,
+        repair: Repair::RestoreDesiredState,
         describes: "the primary should replicate from its co-primary and does not",
         applies: |s| missing_partner(s).is_some(),
         says: |s| {

@@ -79,7 +79,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         code: Code::PrimarySemiSyncDrift,
         class: Class::Settings,
         severity: Severity::Warning,
-        repair: Repair::AdjustAckers,
+        repair: Repair::RestoreDesiredState,
         describes: "the primary's semi-sync settings are not what the cluster should have",
         applies: |s| of_primary(s).is_some_and(|semi| !s.cluster.desired.semi_sync.is_met_by(semi)),
         says: |s| {
@@ -94,7 +94,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         code: Code::ReplicaSemiSyncDrift,
         class: Class::Settings,
         severity: Severity::Warning,
-        repair: Repair::AdjustAckers,
+        repair: Repair::RestoreDesiredState,
         describes: "a replica should acknowledge commits (semi-sync) and does not, or the reverse",
         applies: |s| replica_drift(s).is_some(),
         says: |s| match replica_drift(s) {
@@ -111,7 +111,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         code: Code::ReplicaWaitsForAcks,
         class: Class::Settings,
         severity: Severity::Warning,
-        repair: Repair::AdjustAckers,
+        repair: Repair::RestoreDesiredState,
         describes: "a replica has the source side of semi-sync enabled, so its SQL thread waits for acknowledgements",
         applies: |s| {
             let is_replica =

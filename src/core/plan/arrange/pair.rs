@@ -46,6 +46,17 @@ pub fn plan(
             let chore = Chore::Unpair { channel: found.name.clone() };
             (chore, None, format!("end the pair of {} and {name}", primary.address))
         }
+        // The pair is only desired, for example while the co-primary is down.
+        (false, None)
+            if fleet.cluster.desired.partner_of(&primary.server) == Some(server)
+                && facts.channels.is_empty() =>
+        {
+            (
+                Chore::Unpair { channel: String::new() },
+                None,
+                format!("end the pair of {} and {name}", primary.address),
+            )
+        }
         (false, None) => return refuse(format!("{} does not replicate from {name}", primary.address)),
     };
     let job = Job { server: primary.server.clone(), deed: Deed::Tend { chore, back } };

@@ -5,7 +5,10 @@ use crate::{
     core::{
         replicated::{Course, Operation, State},
         samples,
-        structure::{Cluster, Durability, MemberState},
+        structure::{
+            Cluster, Durability, MemberState,
+            desired::{FOREVER_MS, SemiSyncGoal},
+        },
     },
     model::{
         facts::{Receiver, ServerFacts},
@@ -357,16 +360,16 @@ fn who_was_drained_and_who_was_detached_find_back() {
 
 #[test]
 fn semi_sync_begins_with_those_who_acknowledge_and_ends_with_them() {
-    let cluster = samples::cluster(Flavor::MySql, 3);
+    let mut cluster = samples::cluster(Flavor::MySql, 3);
     let mut facts: BTreeMap<ServerId, ServerFacts> =
         (1..=3).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
-    let sizes = |facts: &BTreeMap<ServerId, ServerFacts>, acks: u32| {
-        let plan = acks::plan(&Fleet::new(&cluster, facts), acks).map_err(|why| why.to_string())?;
+    let sizes = |cluster: &Cluster, facts: &BTreeMap<ServerId, ServerFacts>, acks: u32| {
+        let plan = acks::plan(&Fleet::new(cluster, facts), acks).map_err(|why| why.to_string())?;
         Ok(plan.stages.iter().map(Vec::len).collect::<Vec<_>>())
     };
-    assert_eq!(sizes(&facts, 1), Ok(vec![2, 1]));
-    assert_eq!(sizes(&facts, 0), Ok(vec![]));
-    let why: Result<_, String> = sizes(&facts, 3);
+    assert_eq!(sizes(&cluster, &facts, 1), Ok(vec![2, 1]));
+    assert_eq!(sizes(&cluster, &facts, 0), Ok(vec![]));
+    let why: Result<_, String> = sizes(&cluster, &facts, 3);
     assert!(why.unwrap_err().contains("would wait for 3 acknowledgements, and 2 replicas are there"));
     for (server, said) in &mut facts {
         let is_source = *server == samples::id(1);
@@ -374,8 +377,11 @@ fn semi_sync_begins_with_those_who_acknowledge_and_ends_with_them() {
         said.semi_sync.source_enabled = Some(is_source);
         said.semi_sync.source_wait_for = Some(1);
     }
-    assert_eq!(sizes(&facts, 1), Ok(vec![]));
-    assert_eq!(sizes(&facts, 0), Ok(vec![1, 2]));
+    cluster.desired.semi_sync = SemiSyncGoal::On { acks: 1 };
+    assert_eq!(sizes(&cluster, &facts, 1), Ok(vec![1]), "the timeout is not at its maximum");
+    facts.values_mut().for_each(|facts| facts.semi_sync.source_timeout_ms = Some(FOREVER_MS));
+    assert_eq!(sizes(&cluster, &facts, 1), Ok(vec![]));
+    assert_eq!(sizes(&cluster, &facts, 0), Ok(vec![1, 2]));
 }
 
 /// To be timed from outside: `cargo test --release --lib a_thousand_plans -- --ignored`.
