@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::receiver::channel;
+use super::{receiver::channel, semi_sync};
 use crate::{
     core::{
         plan::applied::{is_applied, start_would_lose},
@@ -70,6 +70,7 @@ async fn apply_all(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<Ste
         let Some(slice) = slice(run) else {
             return Err(run.unknown(format!("still applying: {}", missing(&facts, channel, until))));
         };
+        release_if_waiting(run, &facts).await?;
         let mut goal = until.clone();
         goal.merge(&channel.received);
         if facts.executed.contains(&goal.position()) {
@@ -103,7 +104,16 @@ pub(super) async fn start_applier(
         let Some(slice) = slice(run) else {
             return Err(run.unknown(format!("still applying: {}", missing(&facts, channel, received))));
         };
+        release_if_waiting(run, &facts).await?;
         facts = run.look(&[wait_for(received, slice)]).await?;
+    }
+}
+
+/// Releases an applier that waits for a semi-sync acknowledgement, which nothing else does while a recovery runs.
+pub(super) async fn release_if_waiting(run: &mut Run<'_>, facts: &ServerFacts) -> Result<(), StepEnd> {
+    match facts.semi_sync.source_waiting > Some(0) {
+        true => semi_sync::release_applier(run).await,
+        false => Ok(()),
     }
 }
 

@@ -6,7 +6,12 @@
 
 use std::time::Duration;
 
-use super::{apply::wait_for, point::change, receiver::channel, sessions, source};
+use super::{
+    apply::{release_if_waiting, wait_for},
+    point::change,
+    receiver::channel,
+    sessions, source,
+};
 use crate::{
     core::{
         plan::applied::{can_resend, start_would_lose},
@@ -39,6 +44,7 @@ pub(super) async fn apply_relay_log(
     if let Some((code, text)) = found.applier_error.as_ref().filter(|_| !found.applier_running) {
         return Err(run.refuse(format!("the applier stopped: {text} ({code})")));
     }
+    release_if_waiting(run, &facts).await?;
     let words = run.words()?;
     let start = words.verb("START", "SQL_THREAD", name);
     if found.delay_s > 0 || start_would_lose(run.flavor(), &facts, found) {

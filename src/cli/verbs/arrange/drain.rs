@@ -13,7 +13,7 @@ use crate::{
         error::{CliError, EXIT_FAILED},
         json,
         show::{cluster_name, paint::Paint},
-        verbs::{recovery, topology},
+        verbs::{operate, recovery, topology},
     },
     model::address::Address,
     proto::v1::{
@@ -137,7 +137,7 @@ async fn drained(
     for server in &moved.servers {
         aside(session, server, work).await?;
     }
-    let result = emptied(session, out, cluster, &mut moved).await;
+    let result = emptied(session, out, cluster, &mut moved, work).await;
     if result.is_err() {
         for server in &moved.servers {
             again(session, server, "undo").await?;
@@ -151,9 +151,10 @@ async fn emptied(
     out: &Printer,
     cluster: &pb::Cluster,
     moved: &mut Moved,
+    work: &WorkArgs,
 ) -> Result<(), CliError> {
     if let Some(primary) = &moved.primary {
-        moved.switched = Some(switch_over(session, out, &cluster.cluster, primary).await?);
+        moved.switched = Some(switch_over(session, out, &cluster.cluster, primary, work).await?);
     }
     moved.operation = Some(arranged(session, out, Wish::Drain(named(moved)), "move", false).await?);
     Ok(())
@@ -381,9 +382,11 @@ async fn switch_over(
     out: &Printer,
     cluster: &str,
     primary: &str,
+    work: &WorkArgs,
 ) -> Result<pb::RecoveryRecord, CliError> {
     let request = pb::SwitchoverRequest {
         cluster: cluster.to_owned(),
+        waive: operate::switchover_waivers(&work.waive),
         request_id: id(session, "switch"),
         by: session.by.clone(),
         ..Default::default()
