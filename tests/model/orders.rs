@@ -1,5 +1,5 @@
 //! Standing orders: every node fences a replaced server that it hears (`server::fencer`), the leader points it at the
-//! primary or sets it aside (`server::leader::orders`).
+//! primary or sets it aside (`core::reconcile`).
 
 use std::rc::Rc;
 

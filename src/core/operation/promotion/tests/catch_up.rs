@@ -116,9 +116,9 @@ fn a_donor_in_downtime_is_the_last_resort_and_is_not_kept() {
     assert!(world.run(false));
     let cluster = &world.state.clusters[&ClusterId("c".into())];
     assert_eq!(cluster.primary, Some(id(3)), "{:?}", world.trace);
-    let (db2, caught_up) = (id(2), [(id(2), samples::facts(Flavor::MySql, 2))].into());
-    let better = second_step::better(&world.state, cluster, &samples::address(1), &[&db2].into(), &caught_up);
-    assert_eq!(better.map(|member| &member.server), Some(&db2));
+    let (db4, caught_up) = (id(4), [(id(4), samples::facts(Flavor::MySql, 4))].into());
+    let better = second_step::better(&world.state, cluster, &samples::address(1), &[&db4].into(), &caught_up);
+    assert_eq!(better.map(|member| &member.server), Some(&db4));
 }
 
 #[test]
