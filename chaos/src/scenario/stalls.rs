@@ -1,5 +1,253 @@
 //! Commits and replicas that stall while the servers still answer.
 
-use super::Scenario;
+use super::{Scenario, mending::OVER_WITHIN};
+use crate::{
+    flavor::Flavor,
+    process,
+    record::Outcome,
+    rig_error::rig_failure,
+    server::Server,
+    stage::{Stage, millis},
+    wait,
+};
+use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
+use serde_json::Value;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
-pub const ALL: &[Scenario] = &[];
+pub const ALL: &[Scenario] = &[
+    Scenario::new(
+        "full-binlog-disk",
+        "The primary's binlog disk is full: that is a problem, the primary is replaced, and no waiting commit succeeds",
+        |stage| Box::pin(full_binlog_disk(stage)),
+    )
+    .varying(&["busy", "idle", "semi-sync, busy"])
+    .in_namespaces()
+    .losing_nothing()
+    .after(|stage| Box::pin(move_binlog(stage))),
+    Scenario::new(
+        "commits-behind-a-lock",
+        "A backup's lock holds up every commit for longer than the failover delay: nothing may happen",
+        |stage| Box::pin(commits_behind_a_lock(stage)),
+    )
+    .ends(&[Outcome::Nothing]),
+    Scenario::new(
+        "full-relay-log-disk",
+        "A replica's relay log disk is full: that is a problem, probes do not pile up, and a failover goes on without it",
+        |stage| Box::pin(full_relay_log_disk(stage)),
+    )
+    .in_namespaces()
+    .on(|shape| shape.settings.semi_sync = None)
+    .after(|stage| Box::pin(move_relay_log(stage))),
+    Scenario::new(
+        "frozen-source",
+        "An intermediate source in downtime freezes: its replicas get a new source that is not in downtime",
+        |stage| Box::pin(frozen_source(stage)),
+    )
+    .varying(&["fast heartbeat", "slow heartbeat"])
+    .ends(&[Outcome::Nothing])
+    .on(|shape| (shape.replicas, shape.below_first) = (2, 2)),
+];
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The README promises at most four connections for each node.
+const CONNECTIONS_PER_NODE: usize = 4;
+
+/// A file system of its own for one server's logs.
+struct LogDisk(PathBuf);
+
+impl LogDisk {
+    fn of(server: &Server) -> Self {
+        Self(server.general_log().with_file_name(".log-disk"))
+    }
+
+    /// Mounts the file system, and restarts the server with `option` pointing into it.
+    async fn attach(stage: &Stage<'_>, server: &Server, option: &str) -> Result<()> {
+        let Self(root) = Self::of(server);
+        std::fs::create_dir_all(&root)?;
+        process::run("mount", &["-t", "tmpfs", "-o", "size=32m", "tmpfs", &root.display().to_string()])
+            .map_err(|error| rig_failure(format!("a small file system: {error:#}")))?;
+        server.kill().await?;
+        server.add_options(&[&format!("{option}={}", root.join("log").display())]);
+        server.launch(stage.run_dir)?;
+        server.wait_answer().await
+    }
+
+    fn fill(&self) -> Result<()> {
+        let mut filler = std::fs::File::create(self.0.join("filler"))?;
+        match std::io::copy(&mut std::io::repeat(0), &mut filler) {
+            Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
+            other => Err(rig_failure(format!("filling a disk: {other:?}"))),
+        }
+    }
+
+    /// Kills the server, whose logs go with the file system.
+    async fn detach(self, server: &Server) -> Result<()> {
+        if server.process().is_some_and(|process| !process.ended()) {
+            server.kill().await?;
+        }
+        process::run("umount", &["--lazy", &self.0.display().to_string()]).map(drop)
+    }
+}
+
+async fn move_binlog(stage: &mut Stage<'_>) -> Result<()> {
+    let primary = stage.primary();
+    LogDisk::attach(stage, &primary, "--log-bin").await?;
+    for replica in &stage.topology.servers[1..] {
+        replica.admin(&[replica.flavor().stop_replica()]).await?;
+        replica.follow(&stage.topology.first_source(replica.number), "").await?;
+    }
+    Ok(())
+}
+
+async fn move_relay_log(stage: &mut Stage<'_>) -> Result<()> {
+    let replica = stage.topology.server(2);
+    let reset = if replica.flavor() == Flavor::Mysql { "RESET REPLICA ALL" } else { "RESET SLAVE ALL" };
+    replica.admin(&[replica.flavor().stop_replica(), reset]).await?;
+    LogDisk::attach(stage, &replica, "--relay-log").await?;
+    replica.follow(&stage.primary(), "").await
+}
+
+/// Returns the problems of a server.
+async fn problems_of(stage: &Stage<'_>, server: &Server) -> Result<Vec<Value>> {
+    let problems = stage.group.json(&["problems"]).await?;
+    let all = problems.as_array().context("a list of problems")?.iter();
+    Ok(all.filter(|problem| problem["server"] == server.address()).cloned().collect())
+}
+
+/// Waits until a majority of the nodes report one of `codes` for a server.
+async fn await_problem(stage: &Stage<'_>, server: &Server, codes: &[&str]) -> Result<()> {
+    let is_it = |problem: &Value| {
+        let nodes = problem["nodes"].as_array().map_or(0, Vec::len);
+        codes.iter().any(|code| problem["code"] == *code) && nodes > stage.voters / 2
+    };
+    wait::every(POLL_INTERVAL, &format!("one of {codes:?} on {server}"), OVER_WITHIN, async || {
+        problems_of(stage, server).await.ok()?.iter().any(is_it).then_some(())
+    })
+    .await
+}
+
+/// Sets the shortest useful failover delay, as soon as the group's feature level allows the key.
+async fn shorten_failover_delay(stage: &Stage<'_>) -> Result<()> {
+    wait::every(POLL_INTERVAL, "the policy to be accepted", OVER_WITHIN, async || {
+        stage.group.change(&["policy", "set", "failover_stalled_commits_ms=4000"]).await.ok().map(drop)
+    })
+    .await
+}
+
+async fn full_binlog_disk(stage: &mut Stage<'_>) -> Result<()> {
+    let primary = stage.primary();
+    let disk = LogDisk::of(&primary);
+    shorten_failover_delay(stage).await?;
+    if stage.record.variant == "idle" {
+        stage.client().rest(true);
+        let mut root = primary.root(OVER_WITHIN);
+        wait::every(POLL_INTERVAL, "the first probe write", OVER_WITHIN, async || {
+            root.value("SELECT at FROM quorate.write_probe").await.ok()?.map(drop)
+        })
+        .await?;
+    }
+    let since = stage.mark_fault();
+    disk.fill()?;
+    stage.fault_is_in_place();
+    await_problem(stage, &primary, &["PrimaryCannotCommit"]).await?;
+    stage.say(format!("the problem was raised after {} ms", millis(since.elapsed())));
+    stage.client().rest(false);
+    // This client would wait for its commit for as long as it takes.
+    let mut patient = primary.app(2 * OVER_WITHIN);
+    let waiting = patient.exec("INSERT INTO app.writes (id, at_ms) VALUES (-1, 0)");
+    let (answer, recovered) =
+        tokio::join!(async { (waiting.await, Instant::now()) }, stage.await_recovery(&[1], since));
+    recovered?;
+    let first_elsewhere = stage.client().first_elsewhere(1, since);
+    if answer.0.is_ok() || first_elsewhere.is_some_and(|write| write.at < answer.1) {
+        stage.record.violations.push("a waiting client was not disconnected before the promotion".into());
+    }
+    disk.detach(&primary).await
+}
+
+async fn commits_behind_a_lock(stage: &mut Stage<'_>) -> Result<()> {
+    let primary = stage.primary();
+    shorten_failover_delay(stage).await?;
+    let since = stage.mark_fault();
+    let lock = primary.hold(&["FLUSH TABLES WITH READ LOCK"]).await?;
+    stage.fault_is_in_place();
+    while since.elapsed() < Duration::from_secs(6) {
+        stage.await_nothing(5 * POLL_INTERVAL).await?;
+        let problems = problems_of(stage, &primary).await?;
+        let is_stall = |problem: &Value| problem["code"] == "PrimaryCannotCommit";
+        ensure!(
+            !problems.iter().any(is_stall),
+            "a backup's lock was taken for stalled commits: {problems:?}"
+        );
+    }
+    drop(lock);
+    let before = stage.client().count();
+    wait::until("commits to go on", OVER_WITHIN, async || (stage.client().count() > before).then_some(()))
+        .await
+}
+
+async fn full_relay_log_disk(stage: &mut Stage<'_>) -> Result<()> {
+    let replica = stage.topology.server(2);
+    let disk = LogDisk::of(&replica);
+    let filled = stage.mark_fault();
+    disk.fill()?;
+    stage.fault_is_in_place();
+    // On MariaDB the status queries hang, so the replica does not answer.
+    await_problem(stage, &replica, &["StalledReplica", "UnreachableReplica"]).await?;
+    // Probes that pile up would add a connection for each node every second or two.
+    stage.await_nothing(Duration::from_secs(12).saturating_sub(filled.elapsed())).await?;
+    let count = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate'";
+    let connections: usize = replica.root(OVER_WITHIN).value(count).await?.unwrap_or_default().parse()?;
+    if connections > CONNECTIONS_PER_NODE * stage.voters {
+        stage.record.violations.push(format!("the nodes hold {connections} connections to the replica"));
+    }
+    let since = stage.mark_fault();
+    stage.primary().kill().await?;
+    wait::until("a client write on another server", OVER_WITHIN, async || {
+        stage.client().first_elsewhere(1, since)
+    })
+    .await?;
+    // The recovery would go on trying to repoint the replica for a while.
+    disk.detach(&replica).await?;
+    stage.await_recovery(&[1, 2], since).await
+}
+
+async fn frozen_source(stage: &mut Stage<'_>) -> Result<()> {
+    let (primary, source, sibling) = (stage.primary(), stage.topology.server(2), stage.topology.server(3));
+    let replicas = [4, 5].map(|number| stage.topology.server(number));
+    if stage.record.variant == "slow heartbeat" {
+        let flavor = stage.topology.flavor;
+        let change =
+            flavor.change_source(&source.place.ip.to_string(), source.port, Duration::from_secs(30), "");
+        for replica in &replicas {
+            replica.admin(&[flavor.stop_replica(), &change, &flavor.start_replica("")]).await?;
+            stage.topology.wait_follows(replica, &source, OVER_WITHIN).await?;
+        }
+    }
+    for server in [&source, &sibling] {
+        stage.group.change(&["downtime", &server.address(), "--for", "10m", "--why", "upgrade"]).await?;
+    }
+    let since = stage.mark_fault();
+    source.signal(Signal::STOP)?;
+    stage.fault_is_in_place();
+    for replica in &replicas {
+        // Without heartbeats or missing transactions as evidence, the receivers would notice after 60 s.
+        wait::every(
+            POLL_INTERVAL,
+            &format!("{replica} to leave the frozen source"),
+            OVER_WITHIN / 2,
+            async || {
+                let channel = replica.replica_status().await?;
+                (channel.source != source.address() && channel.is_running()).then_some(())
+            },
+        )
+        .await?;
+        ensure!(replica.follows(&primary.address()).await, "{replica} does not replicate from the primary");
+    }
+    stage.say(format!("the replicas were moved after {} ms", millis(since.elapsed())));
+    source.signal(Signal::CONT)?;
+    stage.await_nothing(5 * POLL_INTERVAL).await
+}
