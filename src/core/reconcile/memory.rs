@@ -142,7 +142,8 @@ impl Attempts {
                 *attempt = Attempt { version, is_reported: attempt.is_reported, ..Attempt::default() };
             }
             attempt.period_ms = period_ms;
-            let has_lasted = now_ms - *attempt.since_ms.get_or_insert(now_ms) >= pacing.lasts_ms;
+            let has_lasted =
+                now_ms.saturating_sub(*attempt.since_ms.get_or_insert(now_ms)) >= pacing.lasts_ms;
             let task = match attempt.response.take() {
                 Some(response) => resume(&subject, response).or_else(|| {
                     attempt.not_before_ms = now_ms.saturating_add(period_ms.unwrap_or(pacing.recheck_ms));

@@ -34,7 +34,11 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::StandingOrder,
         describes: "the last change of the primary left a replica behind",
-        applies: |s| is_beside(s) && s.order.is_some_and(|order| order.cause == Cause::LeftBehind),
+        applies: |s| {
+            is_beside(s)
+                && s.member.state == MemberState::Normal
+                && s.order.is_some_and(|order| order.cause == Cause::LeftBehind)
+        },
         says: |s| {
             let order = s.order.map(|order| order.id).unwrap_or_default();
             format!(

@@ -50,7 +50,7 @@ pub const TABLES: &[Table] = &[
     ]),
     ("follow a primary that was changed by hand", &[
         ("all members agree", promoted_by_hand, "FollowPrimary"),
-        ("a replica still follows the old one", |w| { promoted_by_hand(w); w.follow(3, 1); }, NOTHING),
+        ("the old one follows nobody, and has a replica", |w| { promoted_by_hand(w); w.follow(3, 1); w.facts(1).channels.clear(); }, NOTHING),
     ]),
     ("report an unclear primary", &[("two are writable", |w| { promoted_by_hand(w); w.set_read_only(1, false); w.facts(1).channels.clear(); }, "Alert")]),
     ("record changed members", &[
