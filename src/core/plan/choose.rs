@@ -8,6 +8,7 @@
 pub mod ahead;
 mod catch_up;
 mod errant;
+mod explain;
 mod loss;
 mod reserve;
 pub mod second_tier;
@@ -19,7 +20,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use self::reserve::Against;
+use self::{explain::explain, reserve::Against};
 use super::marks::{self, Marks};
 use crate::{
     core::{
@@ -575,68 +576,6 @@ fn check_wish(
         ));
     }
     Err(Refusal::NoSafeCandidate { considered: std::mem::take(considered) })
-}
-
-fn explain(
-    kind: Kind,
-    chosen: &Candidate<'_>,
-    others: &[Candidate<'_>],
-    held: &GtidSet,
-    considered: &mut Vec<Considered>,
-) {
-    let lacks = held.subtract(&chosen.will_hold());
-    let holds = match (lacks.is_empty(), kind) {
-        (true, _) if chosen.catch_up.is_some() => "will hold everything that was received".to_owned(),
-        (true, _) => "holds everything that was received".to_owned(),
-        (false, Kind::Switchover) => format!("is waited for until it holds everything, {lacks} now"),
-        (false, _) => format!("holds most (lacks {lacks}{})", chosen.unusable_donors_text()),
-    };
-    let to_apply = chosen.facts.executed.lacks(&chosen.in_hand);
-    let catch_up = chosen.catch_up.as_ref().map(|catch_up| format!("; {catch_up}")).unwrap_or_default();
-    let against = chosen.reservations();
-    considered.push(Considered {
-        server: chosen.member.server.clone(),
-        address: chosen.member.address.to_string(),
-        chosen: true,
-        why: format!("{holds}, {to_apply} still to apply, rule {}{catch_up}{against}", chosen.rule),
-    });
-    for other in others {
-        considered.push(passed(other.member, behind(kind, chosen, other, held)));
-    }
-}
-
-/// Why one comes after the chosen one: the first rule by which they differ.
-fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &GtidSet) -> String {
-    let lacks = held.subtract(&other.will_hold());
-    if kind == Kind::Switchover {
-        if other.lags() && !chosen.lags() {
-            return match other.lag_s {
-                Some(lag) => format!("it lags by {lag} s"),
-                None => "how far it lags is not known".into(),
-            };
-        }
-    } else if !lacks.is_empty() && !held.subtract(&chosen.will_hold()).contains(&lacks) {
-        return format!("it lacks {lacks}");
-    }
-    if let Some(against) = other.against.text().filter(|_| other.against.weight() > chosen.against.weight()) {
-        return against;
-    }
-    if let Some(strands) = other.strands().filter(|_| other.stranded.len() > chosen.stranded.len()) {
-        return strands;
-    }
-    if let (None, Some(against)) = (&chosen.older, other.against_it()) {
-        return against;
-    }
-    if let (None, Some(catch_up)) = (&chosen.catch_up, &other.catch_up) {
-        return format!("it lacks {}", catch_up.missing);
-    }
-    if other.rule != chosen.rule {
-        return format!("its promotion rule is {}, the chosen one's {}", other.rule, chosen.rule);
-    }
-    if let (None, Some(source)) = (chosen.behind, other.behind) {
-        return format!("it holds no more than the chosen one, and stands behind {}", source.address);
-    }
-    "as good as the chosen one, which comes first by datacenter, lag or address".into()
 }
 
 /// Who is re-pointed: direct replicas of the old primary, in service, whatever else they replicate; and the old primary itself,

@@ -1,0 +1,70 @@
+//! The sentences that say why one candidate was chosen and the others were not.
+
+use super::{Candidate, passed};
+use crate::{
+    core::{refusal::Considered, replicated::recovery::Kind},
+    model::gtid::GtidSet,
+};
+
+/// Adds one sentence for each candidate to `considered`.
+pub(super) fn explain(
+    kind: Kind,
+    chosen: &Candidate<'_>,
+    others: &[Candidate<'_>],
+    held: &GtidSet,
+    considered: &mut Vec<Considered>,
+) {
+    let lacks = held.subtract(&chosen.will_hold());
+    let holds = match (lacks.is_empty(), kind) {
+        (true, _) if chosen.catch_up.is_some() => "will hold everything that was received".to_owned(),
+        (true, _) => "holds everything that was received".to_owned(),
+        (false, Kind::Switchover) => format!("is waited for until it holds everything, {lacks} now"),
+        (false, _) => format!("holds most (lacks {lacks}{})", chosen.unusable_donors_text()),
+    };
+    let to_apply = chosen.facts.executed.lacks(&chosen.in_hand);
+    let catch_up = chosen.catch_up.as_ref().map(|catch_up| format!("; {catch_up}")).unwrap_or_default();
+    let against = chosen.reservations();
+    considered.push(Considered {
+        server: chosen.member.server.clone(),
+        address: chosen.member.address.to_string(),
+        chosen: true,
+        why: format!("{holds}, {to_apply} still to apply, rule {}{catch_up}{against}", chosen.rule),
+    });
+    for other in others {
+        considered.push(passed(other.member, behind(kind, chosen, other, held)));
+    }
+}
+
+/// Why one comes after the chosen one: the first rule by which they differ.
+fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &GtidSet) -> String {
+    let lacks = held.subtract(&other.will_hold());
+    if kind == Kind::Switchover {
+        if other.lags() && !chosen.lags() {
+            return match other.lag_s {
+                Some(lag) => format!("it lags by {lag} s"),
+                None => "how far it lags is not known".into(),
+            };
+        }
+    } else if !lacks.is_empty() && !held.subtract(&chosen.will_hold()).contains(&lacks) {
+        return format!("it lacks {lacks}");
+    }
+    if let Some(against) = other.against.text().filter(|_| other.against.weight() > chosen.against.weight()) {
+        return against;
+    }
+    if let Some(strands) = other.strands().filter(|_| other.stranded.len() > chosen.stranded.len()) {
+        return strands;
+    }
+    if let (None, Some(against)) = (&chosen.older, other.against_it()) {
+        return against;
+    }
+    if let (None, Some(catch_up)) = (&chosen.catch_up, &other.catch_up) {
+        return format!("it lacks {}", catch_up.missing);
+    }
+    if other.rule != chosen.rule {
+        return format!("its promotion rule is {}, the chosen one's {}", other.rule, chosen.rule);
+    }
+    if let (None, Some(source)) = (chosen.behind, other.behind) {
+        return format!("it holds no more than the chosen one, and stands behind {}", source.address);
+    }
+    "as good as the chosen one, which comes first by datacenter, lag or address".into()
+}
