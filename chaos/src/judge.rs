@@ -6,6 +6,7 @@ use crate::{
         evidence::Evidence,
         {double, lost},
     },
+    client::Ack,
     gather,
     record::Outcome,
     stage::Stage,
@@ -28,6 +29,9 @@ pub struct Judgement {
 /// Stops the clients and completes the record.
 pub async fn judge(stage: &mut Stage<'_>) -> Result<Judgement> {
     let acks = stage.take_client()?.stop().await;
+    if matches!(stage.record.outcome, Outcome::Failed | Outcome::RigFailed) {
+        stage.primary = primary_after_failure(stage, &acks).await;
+    }
     // Before the evidence, for which a dead primary is started again.
     writers_left(stage).await;
     let evidence = gather::evidence(stage, &acks).await?;
@@ -42,6 +46,17 @@ pub async fn judge(stage: &mut Stage<'_>) -> Result<Judgement> {
         record.unchecked.extend(finding.unread.iter().map(|why| format!("{}: {why}", finding.check)));
     }
     Ok(Judgement { evidence, findings })
+}
+
+/// Returns the server on which the acknowledged writes must be after a scenario gave up, perhaps in the middle of a recovery.
+/// That is the group's primary, or, if that one is dead, the server that acknowledged the last write.
+async fn primary_after_failure(stage: &Stage<'_>, acks: &[Ack]) -> usize {
+    let clusters = stage.group.json(&["--stale", "clusters"]).await.unwrap_or_default();
+    let recorded = stage.topology.servers.iter().find(|server| clusters[0]["primary"] == server.address());
+    match recorded.filter(|server| server.is_running()) {
+        Some(server) => server.number,
+        None => acks.last().map_or(stage.primary, |ack| ack.server),
+    }
 }
 
 /// Records a violation for each operation that does not end, so that a run which waited for one is not taken for a slow run.
@@ -85,6 +100,7 @@ fn group_view(stage: &mut Stage<'_>, evidence: &Evidence) {
         if !matches!(state, "succeeded" | "failed" | "cancelled") {
             record.violations.push(format!("recovery {id} did not end: {recovery}"));
         }
+        record.deadline_missed &= state != "failed";
         let new = recovery["new_primary"].as_str().and_then(|address| evidence.number(address));
         let writes = evidence.acks.iter().any(|ack| Some(ack.server) == new);
         if state == "succeeded" && !writes {

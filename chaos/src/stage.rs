@@ -248,9 +248,9 @@ impl<'a> Stage<'a> {
                     Some("cancelled") => Outcome::Cancelled,
                     _ => Outcome::Failed,
                 };
-                // A recovery that failed or was cancelled was not merely slow.
+                // A recovery that failed or was cancelled was not merely slow. One that never ends is a violation later.
                 self.record.deadline_missed = error.is::<wait::DeadlineMissed>()
-                    && newest.as_ref().is_none_or(|r| r.state == "succeeded");
+                    && newest.as_ref().is_none_or(|r| r.state == "succeeded" || r.state == "running");
                 let told = newest.map_or_else(
                     || "no recovery is recorded".to_string(),
                     |r| format!("{}: {}", r.state, r.reason),
