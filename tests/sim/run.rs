@@ -247,6 +247,8 @@ impl World {
         ] {
             self.operate(operation, false);
         }
+        self.let_set_aside_replicas_acknowledge();
+        self.act_on_writable_alert();
         self.make_doubtful_primary_writable();
         self.set_going();
         self.choose_the_loss();
@@ -308,6 +310,46 @@ impl World {
             self.fleet.stop_threads(no, Thread::Both, self.now);
             self.fleet.follow(no, primary, heartbeat_ms, 1);
             self.tell_of(format!("a person points server {} back at server {}", no.0, primary.0));
+        }
+    }
+
+    /// Enables semi-sync on replicas at whose address another server has answered. Quorate sends nothing to such a member until
+    /// an operator confirms it, so the reconciler cannot repair it.
+    fn let_set_aside_replicas_acknowledge(&mut self) {
+        let at_rest = self.group.state.clusters.values().filter(|cluster| cluster.slot.is_none());
+        let members = at_rest.flat_map(|cluster| cluster.members.values());
+        let set_aside = members.filter(|member| matches!(member.state, MemberState::Changed { .. }));
+        let servers: Vec<ServerNo> =
+            set_aside.filter_map(|member| self.fleet.server_at(&member.address)).collect();
+        let waits = self.primary().is_some_and(|no| self.fleet.server(no).semi.source_enabled);
+        for no in servers {
+            let server = self.fleet.server(no);
+            let receives = server.channels.iter().any(|channel| channel.receiver.stream().is_some());
+            if waits && receives && !server.semi.replica_enabled && self.primary() != Some(no) {
+                self.fleet.let_acknowledge(no, self.now);
+                self.tell_of(format!("a person makes server {} a semi-sync replica", no.0));
+            }
+        }
+    }
+
+    /// Makes the other servers read-only after an alert that a writable one keeps the primary read-only.
+    fn act_on_writable_alert(&mut self) {
+        let Some(primary) = self.primary().filter(|no| self.fleet.server(*no).switches.read_only) else {
+            return;
+        };
+        let state = &self.group.state;
+        let is_alerted = state.audit.iter().any(|entry| {
+            entry.text.contains("cannot make the primary writable") && entry.text.contains(" is writable")
+        });
+        if !is_alerted || state.clusters.values().any(|cluster| cluster.slot.is_some()) {
+            return;
+        }
+        // The alert is raised once and names the first such server; the operator looks at all of them.
+        for no in (0..self.fleet.servers().len()).map(ServerNo).filter(|no| *no != primary) {
+            if self.serves(no) && !self.fleet.server(no).switches.read_only {
+                self.fleet.set_read_only(no, true, self.now);
+                self.tell_of(format!("a person sets read_only=true on server {}", no.0));
+            }
         }
     }
 

@@ -4,7 +4,12 @@
 use quorate::core::structure::{Member, MemberState};
 
 use super::Check;
-use crate::{config_files::TIMEOUT_MAX_MS, fleet::ServerNo, trace::Event, world::World};
+use crate::{
+    config_files::TIMEOUT_MAX_MS,
+    fleet::{ServerNo, SimServer},
+    trace::Event,
+    world::World,
+};
 
 /// The check; see the module's description.
 pub struct DesiredState;
@@ -40,7 +45,9 @@ pub fn restored(world: &World) -> Result<(), String> {
     let members =
         cluster.members.values().filter(in_service).filter_map(|member| world.server_at(&member.address));
     let replicas: Vec<ServerNo> = members.filter(|no| *no != primary).collect();
-    if let Some(no) = replicas.iter().find(|no| world.fleet.server(**no).semi.source_enabled) {
+    // A former primary without a channel is left alone on purpose: an operator may be making it a primary by hand.
+    let would_hang = |server: &SimServer| server.semi.source_enabled && !server.channels.is_empty();
+    if let Some(no) = replicas.iter().find(|no| would_hang(world.fleet.server(**no))) {
         return Err(format!("replica {} has the source side enabled", no.0));
     }
     let is_served = |no: &&ServerNo| {

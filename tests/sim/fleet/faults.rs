@@ -199,6 +199,13 @@ impl Fleet {
         self.alter(no, now_ms, |server| server.semi.source.timeout_ms = timeout_ms);
     }
 
+    /// Enables the replica side of semi-sync by hand, and restarts the receiver so that it takes effect.
+    pub fn let_acknowledge(&mut self, no: ServerNo, now_ms: u64) {
+        self.alter(no, now_ms, |server| server.semi.replica_enabled = true);
+        self.stop_threads(no, Thread::Receiver, now_ms);
+        self.start_threads(no, Thread::Receiver, now_ms);
+    }
+
     /// Changes the configuration file, which takes effect at the next start.
     pub fn edit_config_file(&mut self, no: ServerNo, edit: impl FnOnce(&mut Config)) {
         edit(&mut self.servers[no.0].spec.config);
