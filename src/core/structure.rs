@@ -24,7 +24,7 @@ use crate::model::{
 };
 
 /// The server a step is for: who it must be, and where it was last dialled.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     /// Quorate's name for it.
     pub server: ServerId,

@@ -27,7 +27,7 @@ const INVENTORY_INTERVAL_S: u64 = 5;
 const ALTER_TAKES_S: u64 = 60;
 
 /// The events whose status is to be set on the new primary.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     /// The recovery.
     pub recovery: u64,
