@@ -94,15 +94,8 @@ impl State {
         else {
             return;
         };
-        // Starts are recorded only from `DESIRED_STATE_LEVEL` on.
-        if let Some(start) = cluster.primary.as_ref().and_then(|primary| cluster.starts.servers.get(primary))
-        {
-            let run = PrimaryRun {
-                epoch: cluster.epoch,
-                started_at_s: start.started_at_s,
-                mode: WriteMode::Writable,
-            };
-            cluster.starts.primary = Some(run);
+        if self.feature_level >= DESIRED_STATE_LEVEL {
+            cluster.starts.primary = Some(promoted_run(cluster));
         }
     }
 
@@ -153,6 +146,13 @@ impl State {
         cluster.starts.primary = Some(run);
         Ok(Done::default())
     }
+}
+
+/// Returns the run of a primary that was just promoted. If its start is not on record yet, the next one that is seen counts as a restart.
+fn promoted_run(cluster: &Cluster) -> PrimaryRun {
+    let start = cluster.primary.as_ref().and_then(|primary| cluster.starts.servers.get(primary));
+    let started_at_s = start.map_or(0, |start| start.started_at_s);
+    PrimaryRun { epoch: cluster.epoch, started_at_s, mode: WriteMode::Writable }
 }
 
 /// Applies to `desired` what an operation asked for. Automatic repairs (`each`) ask for nothing.
@@ -264,6 +264,14 @@ mod tests {
             let desired = &cluster(&state).desired;
             assert_eq!((desired.semi_sync, desired.ackers.len()), (goal, ackers), "{durability}");
         }
+    }
+
+    #[test]
+    fn a_promoted_primary_is_recorded_as_writable_before_its_start_is() {
+        let state = state(8, Durability::Async);
+        assert!(cluster(&state).starts.servers.is_empty());
+        let run = promoted_run(cluster(&state));
+        assert_eq!((run.started_at_s, run.mode), (0, WriteMode::Writable));
     }
 
     #[test]
