@@ -18,7 +18,12 @@ use crate::{
             desired::{self, Desired, SemiSyncGoal},
         },
     },
-    model::{facts::ServerFacts, gtid::GtidSet, policy::Ackers, server::ServerId},
+    model::{
+        facts::{SemiSync, ServerFacts},
+        gtid::GtidSet,
+        policy::Ackers,
+        server::ServerId,
+    },
 };
 
 /// Returns whether the source side was already enabled when the leader first read the server's current run.
@@ -186,13 +191,23 @@ pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
         !cx.is_primary(&member.server)
             && facts.read_only
             && !facts.channels.is_empty()
-            && desired::waits_without_ackers(&facts.semi_sync)
+            && desired::waits_without_ackers(&without_unreachable_ackers(cx, member, facts))
     };
     let finding = |(member, _): (&Member, _)| {
         let task = cx.run(member, Action::Tend(Chore::DisableSourceSide), AfterStep::Refresh);
         Finding::new(task).about(&member.address).version(cx.situation())
     };
     cx.members().filter(applies).map(finding).collect()
+}
+
+/// Returns a source's semi-sync facts without its unreachable replicas. A frozen replica stays connected, and acknowledges nothing.
+fn without_unreachable_ackers(cx: &Context<'_>, source: &Member, facts: &ServerFacts) -> SemiSync {
+    let is_unreachable = |member: &&Member| {
+        member.source.as_ref() == Some(&source.server) && cx.history.unreachable.contains(&member.server)
+    };
+    let unreachable = cx.cluster.members.values().filter(is_unreachable).count() as u32;
+    let source_clients = facts.semi_sync.source_clients.map(|clients| clients.saturating_sub(unreachable));
+    SemiSync { source_clients, ..facts.semi_sync.clone() }
 }
 
 /// Finds commits that wait although enough replicas acknowledge. A replica that received them before it began to acknowledge

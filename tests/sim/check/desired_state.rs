@@ -1,5 +1,5 @@
 //! Once all faults are over, the reconciler has undone what restarts did to semi-sync: the primary waits for as many
-//! acknowledgements as before and without a time limit, and no replica has the source side enabled.
+//! acknowledgements as before and without a time limit, and no replica waits for acknowledgements that nobody gives.
 
 use quorate::core::structure::{Member, MemberState};
 
@@ -46,7 +46,12 @@ pub fn restored(world: &World) -> Result<(), String> {
         cluster.members.values().filter(in_service).filter_map(|member| world.server_at(&member.address));
     let replicas: Vec<ServerNo> = members.filter(|no| *no != primary).collect();
     // A former primary without a channel is left alone on purpose: an operator may be making it a primary by hand.
-    let would_hang = |server: &SimServer| server.semi.source_enabled && !server.channels.is_empty();
+    // An intermediate source whose own replicas acknowledge does not hang, and keeps its setting.
+    let would_hang = |server: &SimServer| {
+        server.semi.source_enabled
+            && !server.channels.is_empty()
+            && server.semi_sync_clients() < server.semi.source.wait_for.max(1)
+    };
     if let Some(no) = replicas.iter().find(|no| would_hang(world.fleet.server(**no))) {
         return Err(format!("replica {} has the source side enabled", no.0));
     }

@@ -100,6 +100,10 @@ pub const TABLES: &[Table] = &[
     ("disable the source side of semi-sync on a replica", &[
         ("its configuration enables it", |w| w.source_side(3, true), "DisableSourceSide"),
         ("its own replicas acknowledge", |w| { w.source_side(3, true); w.semi(3).source_clients = Some(1); }, NOTHING),
+        ("its own acker is frozen", |w| {
+            w.source_side(3, true); w.semi(3).source_clients = Some(1);
+            w.follow(2, 3); w.member(2).source = Some(id(3)); w.kill(2);
+        }, "DisableSourceSide"),
         ("clients may be waiting", |w| { w.source_side(3, true); w.set_read_only(3, false); }, NOTHING),
     ]),
     ("release waiting commits", &[
