@@ -83,6 +83,17 @@ impl LogDisk {
         }
     }
 
+    /// Copies the binlogs to the data directory, where the checks read them, after those that are there already.
+    fn save_binlogs(&self, server: &Server) -> Result<()> {
+        for entry in std::fs::read_dir(&self.0)? {
+            let path = entry?.path();
+            if let Some(number) = path.extension().and_then(|number| number.to_str()?.parse::<u64>().ok()) {
+                std::fs::copy(&path, server.general_log().with_file_name(format!("binlog.9{number:05}")))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Kills the server, whose logs go with the file system.
     async fn detach(self, server: &Server) -> Result<()> {
         if server.process().is_some_and(|process| !process.ended()) {
@@ -165,6 +176,7 @@ async fn full_binlog_disk(stage: &mut Stage<'_>) -> Result<()> {
     if answer.0.is_ok() || first_elsewhere.is_some_and(|write| write.at < answer.1) {
         stage.record.violations.push("a waiting client was not disconnected before the promotion".into());
     }
+    disk.save_binlogs(&primary)?;
     disk.detach(&primary).await
 }
 
