@@ -31,6 +31,10 @@ impl State {
         if before >= DESIRED_STATE_LEVEL || level < DESIRED_STATE_LEVEL {
             return;
         }
+        if !self.clusters.is_empty() {
+            // A group from the first release has no id. Otherwise it would take a change of a cluster to give it one.
+            self.name_group(context.index, context.command.wall_ms);
+        }
         let ids: Vec<ClusterId> = self.clusters.keys().cloned().collect();
         for id in ids {
             let desired = self.desired_from_records(&self.clusters[&id]);
@@ -264,6 +268,15 @@ mod tests {
             let desired = &cluster(&state).desired;
             assert_eq!((desired.semi_sync, desired.ackers.len()), (goal, ackers), "{durability}");
         }
+    }
+
+    #[test]
+    fn an_upgraded_group_gets_its_id_without_a_change_of_a_cluster() {
+        let mut state = state(1, Durability::Async);
+        let generation = cluster(&state).generation;
+        apply(&mut state, 0, Change::RaiseFeatureLevel { level: 8 });
+        assert!(state.group_id.is_some());
+        assert_eq!(cluster(&state).generation, generation);
     }
 
     #[test]
