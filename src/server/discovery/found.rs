@@ -6,11 +6,12 @@ use std::{
 };
 
 use super::{DiscoverError, Found, Read, Unfit, as_others_dial};
+pub use crate::core::structure::listing::member_of;
 use crate::{
     core::{
         plan::durability,
         replicated::State,
-        structure::{Cluster, Member, MemberState},
+        structure::{Cluster, Member},
     },
     model::{
         address::Address,
@@ -254,31 +255,6 @@ fn check_circle(members: &[Member], primary: Option<&ServerId>) -> Result<(), Di
         }
     }
     Ok(())
-}
-
-/// A member as one reading shows it, named by `unique` where it brings no name; its edge is set by the caller.
-pub fn member_of(
-    address: &Address,
-    facts: &ServerFacts,
-    datacenter: Option<String>,
-    unique: impl Fn() -> String,
-) -> Member {
-    // P11: MySQL servers bring an id; a MariaDB server is given one, bound by the log to what it says of itself.
-    let server = match &facts.identity.server_uuid {
-        Some(uuid) => ServerId(uuid.clone()),
-        None => ServerId(format!("mdb-{}", unique())),
-    };
-    Member {
-        server,
-        identity: facts.identity.clone(),
-        address: address.clone(),
-        version: facts.version.text.clone(),
-        source: None,
-        channel: facts.channels.first().map(|c| c.name.clone()).unwrap_or_default(),
-        channels: facts.channels.len() as u32,
-        datacenter,
-        state: MemberState::Normal,
-    }
 }
 
 #[cfg(test)]

@@ -1,31 +1,11 @@
 //! Addresses that servers tell of each other, as anybody else would dial them.
 
-use std::net::IpAddr;
-
-use crate::model::address::Address;
-
-/// Whether an address means the machine it is used on.
-pub fn is_loopback(address: &Address) -> bool {
-    let ip = || address.host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
-    address.host == "localhost"
-        || address.host.ends_with(".localhost")
-        || address.host.starts_with("localhost.")
-        || ip()
-}
-
-/// What the server at `by` calls `told`: its own machine is `localhost` to it alone.
-pub fn as_others_dial(told: &Address, by: &Address) -> Address {
-    // Servers on this very machine may have a loopback address each, and the same port.
-    let is_here = is_loopback(by) && [told, by].iter().all(|address| address.host.parse::<IpAddr>().is_ok());
-    match is_loopback(told) && !is_here {
-        true => Address::new(by.host.clone(), told.port),
-        false => told.clone(),
-    }
-}
+pub use crate::core::structure::listing::{as_others_dial, is_loopback};
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::address::Address;
 
     #[test]
     fn servers_on_loopback_addresses_of_their_own_keep_them() {
