@@ -109,7 +109,7 @@ fn lost_its_tail(world: &World, primary: ServerNo) -> bool {
 }
 
 /// It waits for more acknowledgements than there are replicas left to give them (the others are set aside, or were left
-/// behind): the record calls it unprotected, and a person builds replicas or lowers the number. Not where one that is in
+/// behind), and a person builds replicas or lowers the number. Not where one that is in
 /// service follows another server, unless it was set up so.
 fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     let (state, server) = (&world.group.state, world.fleet.server(primary));
@@ -136,7 +136,11 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     };
     let is_primary = |member: &Member| cluster.primary.as_ref() == Some(&member.server);
     let mut others = cluster.members.values().filter(in_service);
-    server.semi.source_enabled && unprotected && others.all(|member| is_primary(member) || follows(member))
+    // A quarantined server that is still connected stays on record as an acker, although Quorate may not make it acknowledge.
+    let is_direct = |member: &&Member| in_service(member) && member.source == cluster.primary;
+    let direct = cluster.members.values().filter(is_direct).count();
+    let too_few = unprotected || direct < server.semi.source.wait_for as usize;
+    server.semi.source_enabled && too_few && others.all(|member| is_primary(member) || follows(member))
 }
 
 /// A replica holds a connection to the primary of which that one, started anew, knows nothing, as after a loss of power.

@@ -46,9 +46,10 @@ pub fn restored(world: &World) -> Result<(), String> {
         cluster.members.values().filter(in_service).filter_map(|member| world.server_at(&member.address));
     let replicas: Vec<ServerNo> = members.filter(|no| *no != primary).collect();
     // A former primary without a channel is left alone on purpose: an operator may be making it a primary by hand.
-    // An intermediate source whose own replicas acknowledge does not hang, and keeps its setting.
+    // A replica does not hang, and keeps its setting, if its own replicas acknowledge or its timeout has expired.
     let would_hang = |server: &SimServer| {
         server.semi.source_enabled
+            && server.semi.source_on
             && !server.channels.is_empty()
             && server.semi_sync_clients() < server.semi.source.wait_for.max(1)
     };
