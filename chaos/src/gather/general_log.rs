@@ -11,8 +11,6 @@ use std::collections::BTreeMap;
 const STAMP: &str = "/* rig ";
 /// What is written behind a `KILL` that ends another session of Quorate's account.
 pub const OWN: &str = "/* Quorate's own */";
-/// A statement is kept to this length.
-const SQL_MAX: usize = 1_000;
 
 /// Statements that change a server or its data.
 const CHANGING: [&str; 21] = [
@@ -141,7 +139,7 @@ impl Reading {
         }
         // Never more of it than up to a password.
         let sql = parts.iter().map(|part| self.told(part.trim())).collect::<Vec<_>>().join("; ");
-        let sql: String = sql.split("PASSWORD").next().unwrap_or_default().chars().take(SQL_MAX).collect();
+        let sql = sql.split("PASSWORD").next().unwrap_or_default().to_owned();
         let statement = Statement {
             server: self.server,
             thread: entry.thread,
