@@ -6,7 +6,7 @@
 //! switchover  Fence ──► Decide ─► Drain ─► [Ackers] ─► Commit ─► ...                              │
 //!     └──────────┴────────┴──────────┴─────────┴──► Undo ─► Finish (cancelled)                    └─► over
 //! ```
-//! A candidate that does not drain in time may be passed over for the next one, by a decision anew, within `Drain`. A
+//! A candidate that does not drain in time may be passed over for the next one, by a new decision, within `Drain`. A
 //! candidate that lacks what another replica holds fetches it there, also within `Drain` (`catch_up`).
 //! `Commit` proposes the intent and, in parallel, detaches the candidate; both must be done before `Promote` makes it
 //! writable. Up to there everything is undone when it cannot go on; after it, it goes forward, or back to `Drain` once the

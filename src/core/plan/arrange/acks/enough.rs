@@ -27,9 +27,9 @@ pub fn is_in_effect(semi: &SemiSync) -> bool {
 
 /// The direct replicas of the primary that are connected and have the semi-sync plugin, in order of preference.
 pub struct Connected<'a, 'b> {
-    /// Those that acknowledge.
+    /// The connected replicas that acknowledge.
     pub acknowledging: Vec<&'b Seat<'a>>,
-    /// Those that do not.
+    /// The connected replicas that do not acknowledge.
     pub silent: Vec<&'b Seat<'a>>,
 }
 
