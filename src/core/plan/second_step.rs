@@ -33,7 +33,7 @@ pub fn rank(state: &State, home: &Address, member: &Member) -> (PromotionRule, b
 }
 
 /// The direct replica of the primary that is preferred to it, and could take over now. `home`: where the old primary stands;
-/// `among`: whom the failover could have promoted. Any replica is preferred to a primary that was promoted while in downtime.
+/// `among`: the servers that the failover could have promoted. Any replica is preferred to a primary that was promoted while in downtime.
 pub fn better<'a>(
     state: &State,
     cluster: &'a Cluster,

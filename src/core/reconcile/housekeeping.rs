@@ -119,7 +119,7 @@ fn ownership<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts, Cl
 /// Finds a primary that lacks this group's ownership marker and can commit it now.
 pub(super) fn unmarked(cx: &Context<'_>) -> Vec<Finding> {
     let Some((primary, facts, own, Care::Unmarked)) = ownership(cx) else { return Vec::new() };
-    // A commit that nobody can acknowledge would hang with its locks, and a replication group manages its own members.
+    // A commit that no replica can acknowledge would hang with its locks, and a replication group manages its own members.
     let semi = &facts.semi_sync;
     let would_hang =
         semi.source_status == Some(true) && semi.source_clients < semi.source_wait_for.or(Some(1));

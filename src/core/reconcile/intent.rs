@@ -29,7 +29,7 @@ pub struct Key {
     pub subject: String,
 }
 
-/// One thing to do now.
+/// A task that the runner should start now.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Intent {
     /// The key under which the outcome is reported.
@@ -121,7 +121,7 @@ impl Response {
     }
 }
 
-/// How an intent ended.
+/// The outcome of an intent.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
     /// The task was carried out.
