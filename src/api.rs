@@ -21,9 +21,9 @@ mod status;
 mod topology;
 
 pub use self::{
-    bounded_listener::BoundedListener,
+    bounded_listener::{BoundedListener, Guests},
     call::entry::NameNeeded,
-    listener::{Beside, Limits, ListenError, bind, serve, tell_where},
+    listener::{Beside, Limits, ListenError, bind, serve, serve_reloadable, tell_where},
     status::{DOMAIN, ErrorInfo, error_info},
 };
 /// PEM files of the client port.
@@ -40,6 +40,7 @@ use crate::proto::v1::{
     operations_server::OperationsServer, policy_server::PolicyServer, recovery_server::RecoveryServer,
     topology_server::TopologyServer,
 };
+use crate::rights::SharedRules;
 
 /// Longest request that is read.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -63,7 +64,7 @@ where
     G: Interceptor + Clone + Send + Sync + 'static,
 {
     let applied = backend.applied();
-    let routes = mounted(Dispatcher { backend, applied, port: Port::Nodes });
+    let routes = mounted(Dispatcher { backend, applied, port: Port::Nodes, rules: None });
     let limited = limit::limited(
         routes,
         limit::Rules { places: Some(limit::Places::of_nodes()), ..Default::default() },
@@ -72,8 +73,8 @@ where
 }
 
 /// The client services, for the client port.
-fn routes(backend: Arc<dyn Backend>, applied: watch::Receiver<u64>) -> Routes {
-    mounted(Dispatcher { backend, applied, port: Port::Clients })
+fn routes(backend: Arc<dyn Backend>, applied: watch::Receiver<u64>, rules: SharedRules) -> Routes {
+    mounted(Dispatcher { backend, applied, port: Port::Clients, rules: Some(rules) })
 }
 
 fn mounted(dispatcher: Dispatcher) -> Routes {

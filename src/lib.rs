@@ -28,7 +28,48 @@ pub mod wire;
 #[allow(missing_docs, clippy::all)]
 pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/quorate.rs"));
+    include!(concat!(env!("OUT_DIR"), "/rpcs.rs"));
     pub use quorate::*;
+
+    /// The effect of a method of `quorate.v1`, as its option `idempotency_level` states it.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum Effect {
+        /// The method changes nothing.
+        Read,
+        /// The method changes something once for each request id.
+        IdempotentWrite,
+        /// The method changes something every time it is called.
+        Write,
+    }
+
+    impl Effect {
+        /// Returns the effect of the method at `/PACKAGE.SERVICE/METHOD`, or `None` if `quorate.v1` has no such method.
+        pub fn of(path: &str) -> Option<Self> {
+            EFFECTS.iter().find(|(known, _)| *known == path).map(|(_, effect)| *effect)
+        }
+    }
+
+    /// The request of a method of `quorate.v1`. The accessors return `None` if the request has no such field.
+    pub trait Rpc: prost::Message + Clone + Default + 'static {
+        /// The name of the request message.
+        const NAME: &'static str;
+        /// `/PACKAGE.SERVICE/METHOD`.
+        const PATH: &'static str;
+        const EFFECT: Effect;
+
+        fn stale(&self) -> Option<bool> {
+            None
+        }
+        fn by_mut(&mut self) -> Option<&mut String> {
+            None
+        }
+        fn request_id_mut(&mut self) -> Option<&mut String> {
+            None
+        }
+        fn validate_only_mut(&mut self) -> Option<&mut bool> {
+            None
+        }
+    }
 
     /// Encoded `FileDescriptorSet` of every package, for gRPC reflection.
     pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/quorate.descriptors"));

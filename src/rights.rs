@@ -4,9 +4,13 @@
 //! always did. The HTTP port never lets anybody change something who has no name.
 
 pub mod accounts;
+mod shared;
 pub mod users;
 
 use std::{collections::BTreeMap, path::PathBuf};
+
+pub use self::shared::{ActiveRules, SharedRules};
+use crate::proto::Effect;
 
 /// What somebody may do; each includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,16 +33,20 @@ impl Role {
         }
     }
 
-    /// What a method of the API takes, by its path `/PACKAGE.SERVICE/METHOD`; `None` for health, which everybody may ask. What is
-    /// new here changes something until it is said to be otherwise.
+    /// Returns the role that the method at `/PACKAGE.SERVICE/METHOD` requires, or `None` for health checks, which are open to all.
+    /// A method is a write unless its proto option says that it reads.
     pub fn needed(path: &str) -> Option<Self> {
-        const READ: [&str; 7] = ["Get", "List", "Watch", "Explain", "Status", "Check", "Wait"];
         let (service, method) = path.rsplit_once('/').unwrap_or_default();
-        let reads = READ.iter().any(|word| method.starts_with(word));
-        match (service.rsplit('.').next().unwrap_or_default(), method) {
-            _ if service == "/grpc.health.v1.Health" => None,
-            _ if reads || service.starts_with("/grpc.") => Some(Self::Viewer),
-            ("Nodes" | "Policy", _) | ("Topology", "Discover" | "ForgetCluster") => Some(Self::Admin),
+        match (service, method) {
+            ("/grpc.health.v1.Health", _) => None,
+            ("/grpc.reflection.v1.ServerReflection" | "/grpc.reflection.v1alpha.ServerReflection", _) => {
+                Some(Self::Viewer)
+            }
+            // A backup only reads, but it is enough to start another group that manages the same servers.
+            ("/quorate.v1.Nodes", "Backup") => Some(Self::Admin),
+            _ if Effect::of(path) == Some(Effect::Read) => Some(Self::Viewer),
+            ("/quorate.v1.Nodes" | "/quorate.v1.Policy", _)
+            | ("/quorate.v1.Topology", "Discover" | "ForgetCluster") => Some(Self::Admin),
             _ => Some(Self::Operator),
         }
     }
@@ -118,6 +126,13 @@ impl Rules {
             && self.operators.is_empty()
             && self.viewers.is_empty()
             && self.operators_of.is_empty())
+    }
+
+    /// Returns whether a rule lists this very name. `*` does not count.
+    pub fn lists(&self, name: &Name) -> bool {
+        let lists =
+            [&self.admins, &self.operators, &self.viewers].into_iter().chain(self.operators_of.values());
+        lists.flatten().any(|listed| *listed == name.text())
     }
 
     /// What somebody may do who asks at this port.

@@ -4,7 +4,6 @@ use tokio::sync::Mutex;
 use tonic::Status;
 
 use super::{
-    call::{Input, Route},
     convert::arrange::{operation, planned},
     dispatcher::{Dispatcher, Mutation, found},
     forward::service,
@@ -47,16 +46,6 @@ service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::api::backend::Le
     wait_operation(WaitOperationRequest) -> Operation;
     list_errant(ListErrantRequest) -> ListErrantResponse;
 });
-
-/// Any node waits over its own copy of the log: a change of the leader does not end the wait.
-impl Input for pb::WaitOperationRequest {
-    fn route(&self) -> Route {
-        Route::Here
-    }
-    fn repeatable(&self) -> bool {
-        true
-    }
-}
 
 async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb::Operation, Status> {
     match dispatcher.replayed(&input.request_id) {

@@ -4,12 +4,15 @@
 pub mod entry;
 mod reach;
 
-use prost::Message;
 use tonic::{Request, Status, metadata::MetadataMap};
 
 use self::entry::{Admitted, denied};
 use super::status::bad_field;
-use crate::{core::replicated::State, proto::v1 as pb, rights::Name};
+use crate::{
+    core::replicated::State,
+    proto::{Effect, Rpc, v1 as pb},
+    rights::Name,
+};
 
 /// Longest `request_id` and `by`.
 const NAME_MAX: usize = 64;
@@ -27,162 +30,46 @@ pub enum Route {
     Here,
 }
 
-/// A request message.
-pub trait Input: Message + Clone + Send + Sync + 'static {
-    /// Who answers it.
-    fn route(&self) -> Route;
-    /// Whether a second delivery does no harm.
-    fn repeatable(&self) -> bool;
-    /// What is asked, as bytes: the same whoever asks and however often. `None` for what has no request id.
+/// How the API treats a request. All of it follows from the option of the method and the fields of the request.
+pub trait Input: Rpc {
+    /// Returns which node answers the request.
+    fn route(&self) -> Route {
+        match (Self::EFFECT, self.stale()) {
+            // There is no leader before the first membership.
+            _ if Self::PATH == pb::InitRequest::PATH => Route::Here,
+            _ if Self::PATH == pb::BackupRequest::PATH => Route::Leader,
+            (Effect::Read, Some(false)) if Self::PATH == pb::StatusRequest::PATH => Route::Preferred,
+            // Checks and waits have no field `stale`. They need no leader, and a change of the leader does not end a wait.
+            (Effect::Read, Some(true) | None) => Route::Here,
+            _ => Route::Leader,
+        }
+    }
+
+    /// Returns whether a second delivery does no harm.
+    fn repeatable(&self) -> bool {
+        Self::EFFECT != Effect::Write
+    }
+
+    /// Returns the request as bytes that do not depend on the caller or the attempt, or `None` if it has no request id.
     fn asked(&self) -> Option<Vec<u8>> {
-        None
-    }
-    /// The request id, where it has one.
-    fn request_id(&mut self) -> Option<&mut String> {
-        None
-    }
-    /// Fills what the client left out and the entry node knows; checks the lengths.
-    fn complete(&mut self, _caller: &Caller) -> Result<(), Status> {
-        Ok(())
-    }
-}
-
-macro_rules! reads {
-    ($($request:ident),* $(,)?) => { $(
-        impl Input for pb::$request {
-            fn route(&self) -> Route {
-                if self.stale { Route::Here } else { Route::Leader }
-            }
-            fn repeatable(&self) -> bool {
-                true
-            }
+        if Self::EFFECT != Effect::IdempotentWrite {
+            return None;
         }
-    )* };
-}
-
-macro_rules! mutations {
-    ($($request:ident),* $(,)?) => { $(
-        impl Input for pb::$request {
-            fn route(&self) -> Route {
-                Route::Leader
-            }
-            fn repeatable(&self) -> bool {
-                true
-            }
-            fn asked(&self) -> Option<Vec<u8>> {
-                let (request_id, by) = Default::default();
-                let bare = Self { request_id, by, validate_only: false, ..self.clone() };
-                Some([stringify!($request).as_bytes(), &bare.encode_to_vec()].concat())
-            }
-            fn request_id(&mut self) -> Option<&mut String> {
-                Some(&mut self.request_id)
-            }
-            fn complete(&mut self, caller: &Caller) -> Result<(), Status> {
-                complete_by(&mut self.by, caller)?;
-                complete_request_id(&mut self.request_id)
-            }
-        }
-    )* };
-}
-
-macro_rules! group_changes {
-    ($($request:ident),* $(,)?) => { $(
-        impl Input for pb::$request {
-            fn route(&self) -> Route {
-                Route::Leader
-            }
-            fn repeatable(&self) -> bool {
-                false
-            }
-            fn complete(&mut self, caller: &Caller) -> Result<(), Status> {
-                complete_by(&mut self.by, caller)
-            }
-        }
-    )* };
-}
-
-reads!(
-    ListClustersRequest,
-    GetClusterRequest,
-    ListErrantRequest,
-    ListProblemsRequest,
-    ListRecoveriesRequest,
-    ListObservationsRequest,
-    GetRecoveryRequest,
-    GetPlanRequest,
-    ExplainRequest,
-    GetSettingsRequest,
-    GetPolicyRequest,
-    GetClusterPolicyRequest,
-    ListEventsRequest,
-    ListOperationsRequest,
-);
-
-mutations!(
-    DiscoverRequest,
-    ForgetServerRequest,
-    ForgetClusterRequest,
-    SetAliasRequest,
-    ConfirmMemberRequest,
-    AcknowledgeRequest,
-    FailoverRequest,
-    SwitchoverRequest,
-    SetRecoveriesRequest,
-    SetDowntimeRequest,
-    SetMaintenanceRequest,
-    SetPromotionRuleRequest,
-    SetTagRequest,
-    SetPolicyRequest,
-    SetClusterPolicyRequest,
-    ArrangeRequest,
-);
-
-group_changes!(
-    AddNodeRequest,
-    MakeVoterRequest,
-    RemoveNodeRequest,
-    ReplaceNodeRequest,
-    TransferLeaderRequest,
-);
-
-impl Input for pb::StatusRequest {
-    fn route(&self) -> Route {
-        if self.stale { Route::Here } else { Route::Preferred }
+        let mut bare = self.clone();
+        bare.request_id_mut().map(std::mem::take);
+        bare.by_mut().map(std::mem::take);
+        bare.validate_only_mut().map(std::mem::take);
+        Some([Self::NAME.as_bytes(), &bare.encode_to_vec()].concat())
     }
-    fn repeatable(&self) -> bool {
-        true
+
+    /// Fills in what the client left out and the entry node knows, and checks the lengths.
+    fn complete(&mut self, caller: &Caller) -> Result<(), Status> {
+        self.by_mut().map_or(Ok(()), |by| complete_by(by, caller))?;
+        self.request_id_mut().map_or(Ok(()), complete_request_id)
     }
 }
 
-/// Every node looks for itself, and whoever is asked asks the others: no leader is needed.
-impl Input for pb::CheckRequest {
-    fn route(&self) -> Route {
-        Route::Here
-    }
-    fn repeatable(&self) -> bool {
-        true
-    }
-}
-
-/// Any node waits over its own copy of the log: a change of the leader does not end the wait.
-impl Input for pb::WaitRecoveryRequest {
-    fn route(&self) -> Route {
-        Route::Here
-    }
-    fn repeatable(&self) -> bool {
-        true
-    }
-}
-
-/// The first membership is made by the node that is asked; there is no leader yet.
-impl Input for pb::InitRequest {
-    fn route(&self) -> Route {
-        Route::Here
-    }
-    fn repeatable(&self) -> bool {
-        false
-    }
-}
+impl<R: Rpc> Input for R {}
 
 /// Who asks, as the audit trail will say it: what the client says is kept, and who it is known to be is added.
 fn complete_by(by: &mut String, caller: &Caller) -> Result<(), Status> {
@@ -251,10 +138,11 @@ impl Caller {
         Self { port, name, admitted, timeout: grpc_timeout(request.metadata()) }
     }
 
-    /// Whether they may act on the clusters that this message concerns.
-    pub fn check_reach(&self, message: &impl Message, state: &State) -> Result<(), Status> {
+    /// Checks that the caller may act on the clusters that the request names. For an operator of some clusters only, it replaces
+    /// the names in the request by ids, so that the handler acts on exactly what was authorized.
+    pub fn authorize(&self, request: &mut impl Rpc, state: &State) -> Result<(), Status> {
         match &self.admitted {
-            Some(admitted) => reach::check(admitted, message, state),
+            Some(admitted) => reach::resolve_and_authorize(&admitted.grant, request, state),
             None => Ok(()),
         }
     }
@@ -321,7 +209,6 @@ mod tests {
             port,
             name: "client at 10.0.0.1:5".into(),
             admitted: certified.map(|name| Admitted {
-                path: "/quorate.v1.Topology/SetAlias".into(),
                 grant: Rules::default()
                     .grant(crate::rights::Port::Client, Some(Name::Certificate(name.to_owned()))),
             }),

@@ -23,6 +23,7 @@ use crate::{
     },
     mistake::{Mistake, planted},
     proto::v1 as pb,
+    rights::SharedRules,
 };
 
 /// How long an entry node looks for a leader before it says that there is none (a refusal takes at most 2 s, P7).
@@ -41,6 +42,8 @@ pub struct Dispatcher {
     pub applied: watch::Receiver<u64>,
     /// The port whose calls arrive at this dispatcher.
     pub port: Port,
+    /// The roles of this node; `None` on the node port.
+    pub rules: Option<SharedRules>,
 }
 
 /// A mutation as it took effect.
@@ -88,7 +91,7 @@ impl Dispatcher {
         let caller = Caller::of(&request, self.port);
         let mut input = request.into_inner();
         input.complete(&caller)?;
-        self.look(|state| caller.check_reach(&input, state))?;
+        self.look(|state| caller.authorize(&mut input, state))?;
         let bound = caller.timeout.unwrap_or(CALL_MAX).min(CALL_MAX);
         let work = self.route(&caller, input, local, remote);
         match timeout(bound, work).await {
@@ -163,7 +166,7 @@ impl Dispatcher {
     fn name_request<I: Input>(&self, input: &mut I) -> Result<(), Status> {
         let Some(asked) = input.asked() else { return Ok(()) };
         let fingerprint = request_id::fingerprint(&asked);
-        let Some(id) = input.request_id() else { return Ok(()) };
+        let Some(id) = input.request_id_mut() else { return Ok(()) };
         let key = self.look(|state| request_id::key(state, id, &fingerprint));
         *id = key.ok_or_else(|| {
             bad_field("request_id", "was used for another request; leave it out, or give a new one")

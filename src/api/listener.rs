@@ -139,12 +139,24 @@ pub async fn serve(
     rights: rights::Rules,
     beside: Option<Beside>,
 ) -> Result<(), ListenError> {
+    serve_reloadable(backend, listener, tls, limits, stop, rights::SharedRules::new(rights), beside).await
+}
+
+/// Serves the ports like [`serve`], with rules that the caller can replace at any time.
+pub async fn serve_reloadable(
+    backend: Arc<dyn Backend>,
+    listener: TcpListener,
+    tls: Option<&Files>,
+    limits: Limits,
+    stop: watch::Receiver<bool>,
+    rights: rights::SharedRules,
+    beside: Option<Beside>,
+) -> Result<(), ListenError> {
     let address = listener.local_addr().map(|a| a.to_string()).unwrap_or_default();
     let broken = |source| ListenError::Thread { address: address.clone(), source };
     let listener = listener.into_std().map_err(broken)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(broken)?;
     let (tls, node_client) = (tls.cloned(), Handle::current());
-    let rights = Arc::new(rights);
     let port = Port { backend, tls, limits, node_client, address: address.clone(), rights, beside };
     let (mut done, ended) = oneshot::channel();
     let work = move || {
@@ -169,7 +181,7 @@ struct Port {
     limits: Limits,
     node_client: Handle,
     address: String,
-    rights: Arc<rights::Rules>,
+    rights: rights::SharedRules,
     beside: Option<Beside>,
 }
 
@@ -195,7 +207,7 @@ impl Port {
         let applied = relayed(backend.applied());
         let backend = Arc::new(NodeClient::new(backend, node_client));
         let places = Places::of_clients(limits.streams);
-        let services = routes(backend.clone(), applied);
+        let services = routes(backend.clone(), applied, rights.clone());
         if let Some(beside) = beside {
             let http = rights::Port::Http { open: shown.is_none() };
             let entry = Some(Arc::new(Entry::new(http, rights.clone())));

@@ -34,20 +34,26 @@ service!(Nodes: nodes_server::Nodes, NodesClient<crate::api::backend::LeaderChan
     replace(ReplaceNodeRequest) -> NodesChanged;
     transfer_leader(TransferLeaderRequest) -> NodesChanged;
 }
-    type BackupStream = Pin<Box<dyn Stream<Item = Result<pb::BackupPart, Status>> + Send>>;
+    type BackupStream = BackupParts;
 
-    async fn backup(
-        &self,
-        _request: Request<pb::BackupRequest>,
-    ) -> Result<Response<Self::BackupStream>, Status> {
-        let (log_index, parts) = self.dispatcher.backend.backup().await?;
-        let parts = parts.enumerate().map(move |(number, part)| {
-            let log_index = if number == 0 { log_index } else { 0 };
-            part.map(|data| pb::BackupPart { data, log_index }).map_err(Status::from)
-        });
-        Ok(Response::new(Box::pin(parts)))
+    async fn backup(&self, request: Request<pb::BackupRequest>) -> Result<Response<BackupParts>, Status> {
+        let from_leader = |channel, request| async move {
+            let parts = NodesClient::new(channel).backup(request).await?;
+            Ok(parts.map(|parts| Box::pin(parts) as BackupParts))
+        };
+        self.dispatcher.answer(request, backup, from_leader).await
     }
 );
+
+type BackupParts = Pin<Box<dyn Stream<Item = Result<pb::BackupPart, Status>> + Send>>;
+
+async fn backup(dispatcher: Dispatcher, _input: pb::BackupRequest) -> Result<BackupParts, Status> {
+    let (log_index, parts) = dispatcher.backend.backup().await?;
+    Ok(Box::pin(parts.enumerate().map(move |(number, part)| {
+        let log_index = if number == 0 { log_index } else { 0 };
+        part.map(|data| pb::BackupPart { data, log_index }).map_err(Status::from)
+    })))
+}
 
 async fn init(dispatcher: Dispatcher, input: pb::InitRequest) -> Result<pb::InitResponse, Status> {
     if input.nodes.is_empty() || input.nodes.len() > FIRST_NODES_MAX {

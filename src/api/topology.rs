@@ -60,7 +60,24 @@ async fn check(dispatcher: Dispatcher, input: pb::CheckRequest) -> Result<pb::Ch
         mend: found.mend,
         nodes: found.nodes.into_iter().collect(),
     });
-    Ok(pb::CheckResponse { findings: findings.collect(), servers, nodes })
+    let warnings = missing_roles(&dispatcher).into_iter().collect();
+    Ok(pb::CheckResponse { findings: findings.collect(), servers, nodes, warnings })
+}
+
+/// Returns a warning if this node's file gives no roles.
+fn missing_roles(dispatcher: &Dispatcher) -> Option<pb::Finding> {
+    let has_roles = dispatcher.rules.as_ref()?.active().rules.are_set();
+    let node = dispatcher.backend.node_id();
+    (!has_roles).then(|| pb::Finding {
+        check: "roles".into(),
+        server: String::new(),
+        text: format!(
+            "node {node} has no roles: every client that it accepts is an admin, including any server or proxy with a \
+             certificate from `tls.client_ca`"
+        ),
+        mend: "set `admins` and `viewers` under [rights] in the file of every node".into(),
+        nodes: vec![node],
+    })
 }
 
 async fn discover(

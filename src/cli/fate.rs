@@ -3,7 +3,7 @@
 use tonic::{Code, Status};
 
 use super::error::{CliError, EXIT_FAILED, error_info, is_transport};
-use crate::proto::v1 as pb;
+use crate::proto::{Effect, Rpc};
 
 /// Whether a request may be sent again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,27 +22,13 @@ pub trait Asked: Clone {
     const FATE: Fate;
 }
 
-macro_rules! asked {
-    ($fate:ident: $($request:ident),* $(,)?) => { $(
-        impl Asked for pb::$request {
-            const FATE: Fate = Fate::$fate;
-        }
-    )* };
+impl<R: Rpc> Asked for R {
+    const FATE: Fate = match R::EFFECT {
+        Effect::Read => Fate::Reads,
+        Effect::IdempotentWrite => Fate::ChangesOnce,
+        Effect::Write => Fate::ChangesAgain,
+    };
 }
-
-asked!(Reads:
-    ListClustersRequest, GetClusterRequest, ListProblemsRequest, ListRecoveriesRequest, ListObservationsRequest, GetRecoveryRequest,
-    GetPlanRequest, ExplainRequest, GetSettingsRequest, GetPolicyRequest, ListEventsRequest, WatchEventsRequest,
-    StatusRequest, WaitRecoveryRequest, BackupRequest, CheckRequest, GetClusterPolicyRequest,
-);
-asked!(ChangesOnce:
-    DiscoverRequest, ForgetServerRequest, ForgetClusterRequest, SetAliasRequest, ConfirmMemberRequest,
-    AcknowledgeRequest, FailoverRequest, SwitchoverRequest, SetRecoveriesRequest, SetDowntimeRequest,
-    SetMaintenanceRequest, SetPromotionRuleRequest, SetTagRequest, SetPolicyRequest, SetClusterPolicyRequest,
-);
-asked!(ChangesAgain:
-    InitRequest, AddNodeRequest, MakeVoterRequest, RemoveNodeRequest, ReplaceNodeRequest, TransferLeaderRequest,
-);
 
 /// Whether the time was up, here or on the node, before the answer came.
 pub fn is_late(status: &Status) -> bool {

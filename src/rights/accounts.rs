@@ -7,12 +7,22 @@ use std::{
     os::unix::fs::MetadataExt as _,
 };
 
-/// Accounts of people begin here (`UID_MIN` of login.defs(5)); `nobody` is none.
-const PEOPLE: std::ops::Range<u32> = 1_000..65_534;
+/// The user ids of people: `UID_MIN` to `UID_MAX` of login.defs(5), and the range of systemd-homed that follows it. systemd's
+/// dynamic users (61184 to 65519) and `nobody` lie above.
+const PEOPLE: std::ops::RangeInclusive<u32> = 1_000..=60_513;
 
-/// The account that dialled `to` from `from`, where both are addresses of loopback. Only a person's, root's, or the one that
-/// this process runs as: what a service asks for, it may ask for somebody else.
-pub fn behind(from: SocketAddr, to: SocketAddr) -> Option<String> {
+/// An account of this host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Account {
+    /// The login name, or the user id if it has none.
+    pub name: String,
+    /// Whether the account belongs to a service, which may be relaying the requests of others. Root and the account that runs this
+    /// process do not count: both can read the node's keys.
+    pub is_system: bool,
+}
+
+/// Returns the account that connected from `from` to `to`, if both are loopback addresses.
+pub fn find(from: SocketAddr, to: SocketAddr) -> Option<Account> {
     let (from, to) = (plain(from), plain(to));
     if !from.ip().is_loopback() || !to.ip().is_loopback() {
         return None;
@@ -20,8 +30,12 @@ pub fn behind(from: SocketAddr, to: SocketAddr) -> Option<String> {
     let read = |file: &str| fs::read_to_string(file).unwrap_or_default();
     let uid = owner(&read("/proc/net/tcp"), from, to).or_else(|| owner(&read("/proc/net/tcp6"), from, to))?;
     let own = fs::metadata("/proc/self").map(|process| process.uid()).ok();
-    let known = uid == 0 || Some(uid) == own || PEOPLE.contains(&uid);
-    known.then(|| name(&read("/etc/passwd"), uid))
+    Some(account(&read("/etc/passwd"), uid, own))
+}
+
+/// Returns the name of the account that [`find`] returns, unless it is a system account.
+pub fn behind(from: SocketAddr, to: SocketAddr) -> Option<String> {
+    find(from, to).filter(|account| !account.is_system).map(|account| account.name)
 }
 
 fn plain(address: SocketAddr) -> SocketAddr {
@@ -34,7 +48,9 @@ fn owner(table: &str, from: SocketAddr, to: SocketAddr) -> Option<u32> {
         let mut cells = line.split_whitespace().skip(1);
         let (local, remote) = (socket(cells.next()?)?, socket(cells.next()?)?);
         let uid = cells.nth(4)?.parse().ok()?;
-        (local == from && remote == to).then_some(uid)
+        // A socket that its process has closed has no inode, and the kernel lists it as root's.
+        let is_open = cells.nth(1)? != "0";
+        (local == from && remote == to && is_open).then_some(uid)
     };
     table.lines().skip(1).find_map(row)
 }
@@ -54,14 +70,16 @@ fn socket(text: &str) -> Option<SocketAddr> {
     Some(plain(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?)))
 }
 
-/// The name of an account, or its number where it has none.
-fn name(accounts: &str, uid: u32) -> String {
-    let of = |line: &str| {
-        let mut cells = line.split(':');
-        let name = cells.next()?;
-        (cells.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
-    };
-    accounts.lines().find_map(of).unwrap_or_else(|| uid.to_string())
+/// Looks `uid` up in the text of /etc/passwd. `own` is the user id of this process.
+fn account(passwd: &str, uid: u32, own: Option<u32>) -> Account {
+    let mut entries = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>());
+    let entry = entries.find(|cells| cells.get(2).is_some_and(|id| id.parse() == Ok(uid)));
+    let shell = entry.as_ref().and_then(|cells| cells.get(6)).copied().unwrap_or_default();
+    let is_person = PEOPLE.contains(&uid) && !shell.ends_with("/nologin") && !shell.ends_with("/false");
+    Account {
+        name: entry.map_or_else(|| uid.to_string(), |cells| cells[0].to_owned()),
+        is_system: !is_person && uid != 0 && Some(uid) != own,
+    }
 }
 
 #[cfg(test)]
@@ -77,7 +95,7 @@ mod tests {
             let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (from, to) = (stream.local_addr().unwrap(), stream.peer_addr().unwrap());
             let own = fs::metadata("/proc/self").unwrap().uid();
-            let own = name(&fs::read_to_string("/etc/passwd").unwrap(), own);
+            let own = account(&fs::read_to_string("/etc/passwd").unwrap(), own, None).name;
             assert_eq!(behind(from, to), Some(own));
             assert_eq!(behind(to, to), None);
         }
@@ -85,9 +103,33 @@ mod tests {
     }
 
     #[test]
-    fn names_come_from_the_file_of_accounts() {
-        let accounts = "root:x:0:0:root:/root:/bin/bash\nanna:x:1000:1000::/home/anna:/bin/sh\n";
-        assert_eq!(name(accounts, 1_000), "anna");
-        assert_eq!(name(accounts, 1_001), "1001");
+    fn services_are_told_from_people() {
+        let passwd = "root:x:0:0:root:/root:/bin/bash\nanna:x:1000:1000::/home/anna:/bin/sh\n\
+                      exporter:x:1002:1002::/:/usr/sbin/nologin\nquorate:x:998:998::/:/usr/sbin/nologin\n";
+        for (uid, name, is_system) in [
+            (0, "root", false),
+            (998, "quorate", false),
+            (1_000, "anna", false),
+            (1_001, "1001", false),
+            (1_002, "exporter", true),
+            (33, "33", true),
+            (61_184, "61184", true),
+            (65_519, "65519", true),
+            (65_534, "65534", true),
+        ] {
+            assert_eq!(account(passwd, uid, Some(998)), Account { name: name.into(), is_system });
+        }
+    }
+
+    #[test]
+    fn a_closed_socket_has_no_owner() {
+        let (from, to) = ("127.0.0.1:4096".parse().unwrap(), "127.0.0.1:7301".parse().unwrap());
+        let ip = u32::from_ne_bytes([127, 0, 0, 1]);
+        let table = |rest: &str| format!("head\n 0: {ip:08X}:1000 {ip:08X}:1C85 {rest}\n");
+        assert_eq!(
+            owner(&table("01 00000000:00000000 00:00000000 00000000 33 0 4711 1"), from, to),
+            Some(33)
+        );
+        assert_eq!(owner(&table("05 00000000:00000000 03:00001770 00000000 0 0 0 3"), from, to), None);
     }
 }

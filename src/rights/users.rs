@@ -74,6 +74,7 @@ pub fn read(file: &Path) -> io::Result<Hashes> {
 
 fn parse(text: &str) -> Result<Hashes, String> {
     let mut hashes = Hashes::new();
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     for (line, number) in text.lines().map(str::trim).zip(1..) {
         if line.is_empty() || line.starts_with('#') {
             continue;

@@ -6,7 +6,10 @@ use prost_reflect::{
 };
 use serde_json::{Map, Value};
 
-use crate::{model::near::near, proto::POOL, rights::Role};
+use crate::{
+    model::near::near,
+    proto::{Effect, POOL},
+};
 
 /// The package that clients speak.
 const PACKAGE: &str = "quorate.v1";
@@ -40,7 +43,7 @@ pub fn path(method: &MethodDescriptor) -> String {
 
 /// Whether a method only reads.
 pub fn reads(method: &MethodDescriptor) -> bool {
-    Role::needed(&path(method)) <= Some(Role::Viewer)
+    Effect::of(&path(method)) == Some(Effect::Read)
 }
 
 /// A request from the body of a POST; an empty one is a message of defaults.

@@ -19,7 +19,7 @@ use webpki::EndEntityCert;
 use super::NAME_MAX;
 use crate::{
     api::status::status,
-    rights::{Grant, Name, Port, Role, Rules, accounts, users::Users},
+    rights::{ActiveRules, Grant, Name, Port, Role, SharedRules, accounts},
 };
 
 /// Passwords that are compared at once: each takes milliseconds of a core.
@@ -29,19 +29,16 @@ const WRONG: Duration = Duration::from_millis(500);
 /// What proxies add: then the other end of a connection speaks for somebody else.
 const OF_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
 
-/// The limit-keeper of one port.
+/// The authentication and authorization of one port.
 pub struct Entry {
     port: Port,
-    rules: Arc<Rules>,
-    users: Option<Arc<Users>>,
+    rules: SharedRules,
     comparing: Arc<Semaphore>,
 }
 
-/// A request that was let in: what it asks for, and what its caller may do.
+/// A request that was let in: what its caller may do.
 #[derive(Debug, Clone)]
 pub struct Admitted {
-    /// `/PACKAGE.SERVICE/METHOD`.
-    pub path: String,
     /// Who, and what they may.
     pub grant: Grant,
 }
@@ -52,6 +49,8 @@ pub struct NameNeeded;
 
 /// What a request shows of its caller.
 pub struct Signs {
+    /// The rules that were in force when the request arrived.
+    active: Arc<ActiveRules>,
     path: String,
     from: Option<(SocketAddr, SocketAddr)>,
     certificate: Option<String>,
@@ -65,23 +64,24 @@ pub struct Signs {
 
 impl Entry {
     /// Of this port.
-    pub fn new(port: Port, rules: Arc<Rules>) -> Self {
-        let users = rules.users_file.clone().map(|file| Arc::new(Users::new(file)));
-        Self { port, rules, users, comparing: Arc::new(Semaphore::new(COMPARED_AT_ONCE)) }
+    pub fn new(port: Port, rules: SharedRules) -> Self {
+        Self { port, rules, comparing: Arc::new(Semaphore::new(COMPARED_AT_ONCE)) }
     }
 
     /// Reads what a request shows.
     pub fn signs<B>(&self, request: &Request<B>) -> Signs {
         let (headers, extensions) = (request.headers(), request.extensions());
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
+        let active = self.rules.active();
         Signs {
             path: request.uri().path().to_owned(),
             from: ends(extensions),
             certificate: certificate(extensions),
-            login: self.users.is_some().then(|| login(headers)).flatten(),
-            proxied: self.rules.proxy_header.as_deref().and_then(text).filter(|name| !name.is_empty()),
+            login: active.users.is_some().then(|| login(headers)).flatten(),
+            proxied: active.rules.proxy_header.as_deref().and_then(text).filter(|name| !name.is_empty()),
             by_proxy: OF_PROXIES.iter().any(|name| headers.contains_key(*name)),
             name_needed: extensions.get::<NameNeeded>().is_some(),
+            active,
         }
     }
 
@@ -89,73 +89,56 @@ impl Entry {
     pub async fn admit(&self, signs: Signs) -> Result<Admitted, Status> {
         let Some(needed) = Role::needed(&signs.path) else {
             let grant = Grant { name: None, role: None, clusters: Vec::new() };
-            return Ok(Admitted { path: signs.path, grant });
+            return Ok(Admitted { grant });
         };
         let name = self.told(&signs).await?;
-        let mut grant = self.rules.grant(self.port, name);
+        let mut grant = signs.active.rules.grant(self.port, name);
         if grant.name.is_none()
             && (signs.name_needed || grant.may(needed).is_err())
             && let Some(account) = self.account(&signs).await
         {
-            grant = self.rules.grant(self.port, Some(account));
+            grant = signs.active.rules.grant(self.port, Some(account));
         }
         match grant.may(needed) {
             Ok(()) if signs.name_needed && grant.name.is_none() => {
-                Err(self.nameless("somebody without a name changes nothing this way"))
+                Err(signs.nameless("somebody without a name changes nothing this way"))
             }
-            Ok(()) => Ok(Admitted { path: signs.path, grant }),
-            Err(why) if self.may_say_more(&grant) => Err(self.nameless(&why)),
+            Ok(()) => Ok(Admitted { grant }),
+            Err(why) if signs.may_say_more(&grant) => Err(signs.nameless(&why)),
             Err(why) => Err(denied(why)),
-        }
-    }
-
-    /// Whether somebody who was refused has not said who they are, and could. Whoever sits at this host's browser is asked, too.
-    fn may_say_more(&self, grant: &Grant) -> bool {
-        match grant.name {
-            None => true,
-            Some(Name::Account(_)) => self.users.is_some(),
-            Some(_) => false,
         }
     }
 
     /// The name that a request brings itself.
     async fn told(&self, signs: &Signs) -> Result<Option<Name>, Status> {
         if let Some(name) = &signs.proxied
-            && self.is_proxy(signs)
+            && signs.is_proxy()
         {
             return Ok(Some(Name::Proxied(short(name.clone()))));
         }
         if let Some((name, password)) = signs.login.clone() {
-            return self.compare(name, password).await.map(Some);
+            return self.compare(signs, name, password).await.map(Some);
         }
-        Ok(signs.certificate.clone().filter(|_| !self.is_proxy(signs)).map(Name::Certificate))
+        Ok(signs.certificate.clone().filter(|_| !signs.is_proxy()).map(Name::Certificate))
     }
 
-    /// Whether it comes from somebody whose word is taken for who asks.
-    fn is_proxy(&self, signs: &Signs) -> bool {
-        let address = signs.from.map(|(from, _)| from.ip().to_canonical().to_string());
-        let known =
-            |name: &Option<String>| name.as_ref().is_some_and(|name| self.rules.proxies.contains(name));
-        known(&address) || known(&signs.certificate)
-    }
-
-    async fn compare(&self, name: String, password: String) -> Result<Name, Status> {
-        match self.is_right(&name, &password).await {
+    async fn compare(&self, signs: &Signs, name: String, password: String) -> Result<Name, Status> {
+        match self.is_right(signs, &name, &password).await {
             Ok(true) => Ok(Name::User(short(name))),
             Ok(false) => {
                 sleep(WRONG).await;
-                Err(self.nameless("there is no such user, or the password is another"))
+                Err(signs.nameless("there is no such user, or the password is another"))
             }
             Err(why) => {
                 tracing::warn!(why, "the file of users (key `rights.users_file`) cannot be read");
-                Err(self.nameless("the file of users cannot be read; this node's log says why"))
+                Err(signs.nameless("the file of users cannot be read; this node's log says why"))
             }
         }
     }
 
     /// Whoever was let in before does not wait for those who guess.
-    async fn is_right(&self, name: &str, password: &str) -> Result<bool, String> {
-        let Some(users) = self.users.clone() else { return Ok(false) };
+    async fn is_right(&self, signs: &Signs, name: &str, password: &str) -> Result<bool, String> {
+        let Some(users) = signs.active.users.clone() else { return Ok(false) };
         if let Some(right) = users.remembers(name, password).map_err(|error| error.to_string())? {
             return Ok(right);
         }
@@ -165,19 +148,41 @@ impl Entry {
         compared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
-    /// Somebody who is logged in on this host has a name, unless what they hold here speaks for others.
+    /// Somebody who is logged in on this host has a name, unless what they hold here speaks for others. A system account has a name
+    /// only if a rule lists it.
     async fn account(&self, signs: &Signs) -> Option<Name> {
-        let (from, to) = signs.from.filter(|_| !signs.by_proxy && !self.is_proxy(signs))?;
-        let account = spawn_blocking(move || accounts::behind(from, to)).await.ok()??;
-        Some(Name::Account(short(account)))
+        let (from, to) = signs.from.filter(|_| !signs.by_proxy && !signs.is_proxy())?;
+        let account = spawn_blocking(move || accounts::find(from, to)).await.ok()??;
+        let name = Name::Account(short(account.name));
+        (!account.is_system || signs.active.rules.lists(&name)).then_some(name)
+    }
+}
+
+impl Signs {
+    /// Whether somebody who was refused has not said who they are, and could. Whoever sits at this host's browser is asked, too.
+    fn may_say_more(&self, grant: &Grant) -> bool {
+        match grant.name {
+            None => true,
+            Some(Name::Account(_)) => self.active.users.is_some(),
+            Some(_) => false,
+        }
+    }
+
+    /// Whether it comes from somebody whose word is taken for who asks.
+    fn is_proxy(&self) -> bool {
+        let address = self.from.map(|(from, _)| from.ip().to_canonical().to_string());
+        let known = |name: &Option<String>| {
+            name.as_ref().is_some_and(|name| self.active.rules.proxies.contains(name))
+        };
+        known(&address) || known(&self.certificate)
     }
 
     fn nameless(&self, why: &str) -> Status {
-        let ways = match self.users {
+        let ways = match self.active.users {
             Some(_) => "a certificate, or a name and password",
             None => "a certificate, or ask from this host as a person's account",
         };
-        let metadata = self.users.is_some().then(|| ("login", "password".to_owned()));
+        let metadata = self.active.users.is_some().then(|| ("login", "password".to_owned()));
         let text = format!("{why}. Bring {ways}");
         status(Code::Unauthenticated, "NAME_NEEDED", text, metadata.into_iter().collect(), None)
     }

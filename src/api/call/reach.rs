@@ -1,57 +1,102 @@
-//! Which clusters a request concerns, for those who may act on some only. A text in it names a cluster or a server, at any depth,
-//! unless it is said here to be something else: what is new is refused to them rather than let through.
+//! Authorization of operators of single clusters: resolves the names in a request, then checks the clusters that they belong to.
+//!
+//! Each name is replaced by the id that it resolved to. The handler, here or on the leader, therefore finds the object that was
+//! authorized or none, whatever an alias or an address means by then. A text field that is not classified here is refused.
 
-use prost::Message;
 use prost_reflect::{DynamicMessage, Value};
 use tonic::Status;
 
-use super::{Admitted, denied};
+use super::denied;
 use crate::{
-    api::status::refused,
+    api::{backend::Failure, dispatcher::found},
     core::{refusal::Refusal, replicated::State, structure::Cluster},
-    proto,
-    rights::{Named, Role},
+    proto::{self, Rpc},
+    rights::{Grant, Named, Role},
 };
 
-/// Refuses what is not theirs. What nobody knows is nobody's: it may be somebody's by the time it is done.
-pub fn check(admitted: &Admitted, message: &impl Message, state: &State) -> Result<(), Status> {
-    if Role::needed(&admitted.path) != Some(Role::Operator) || admitted.grant.role >= Some(Role::Operator) {
-        return Ok(());
-    }
-    let input = proto::method(&admitted.path).map(|method| method.input());
-    let read = input.and_then(|input| DynamicMessage::decode(input, &message.encode_to_vec()[..]).ok());
-    let concerned = read.map(|message| concerned(&message, state)).unwrap_or_default();
-    let clusters: Result<Vec<Named>, Refusal> =
-        concerned.into_iter().map(|cluster| cluster.map(named)).collect();
-    let clusters = clusters.map_err(|unknown| refused(&unknown))?;
-    admitted.grant.may_act_on(&clusters).map_err(denied)
+/// What a text field of a request holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Cluster,
+    Server,
+    /// A server if there is one of that name, otherwise a cluster.
+    ServerOrCluster,
+    /// Text that names neither.
+    Text,
 }
 
-/// Texts that name neither a cluster nor a server.
-const OTHER_TEXTS: [&str; 10] =
-    ["tag", "tag_value", "request_id", "by", "why", "comment", "alias", "rule", "matching", "purge_logs"];
+fn content_of(field: &str) -> Option<Content> {
+    match field {
+        "cluster" => Some(Content::Cluster),
+        "server" | "servers" | "source" | "target" | "of" | "to" | "regroup" | "swap" => {
+            Some(Content::Server)
+        }
+        "targets" => Some(Content::ServerOrCluster),
+        "tag" | "tag_value" | "request_id" | "by" | "why" | "comment" | "alias" | "rule" | "matching"
+        | "purge_logs" => Some(Content::Text),
+        _ => None,
+    }
+}
 
-fn concerned<'a>(message: &DynamicMessage, state: &'a State) -> Vec<Result<&'a Cluster, Refusal>> {
+/// Refuses a request that names a cluster outside the grant, no cluster at all, or something unknown. Requests of callers whose
+/// role covers all clusters are left as they are.
+pub fn resolve_and_authorize<R: Rpc>(grant: &Grant, request: &mut R, state: &State) -> Result<(), Status> {
+    if grant.role >= Role::needed(R::PATH) {
+        return Ok(());
+    }
+    let internal = |error: prost::DecodeError| Status::from(Failure::Internal(error.to_string()));
+    let method = proto::method(R::PATH).expect("the path was generated from the descriptors");
+    let mut message = DynamicMessage::new(method.input());
+    message.transcode_from(request).map_err(internal)?;
     let mut clusters = Vec::new();
-    for (field, value) in message.fields().filter(|(field, _)| !OTHER_TEXTS.contains(&field.name())) {
+    resolve_message(&mut message, state, &mut clusters)?;
+    grant.may_act_on(&clusters).map_err(denied)?;
+    *request = message.transcode_to().map_err(internal)?;
+    Ok(())
+}
+
+fn resolve_message(
+    message: &mut DynamicMessage,
+    state: &State,
+    clusters: &mut Vec<Named>,
+) -> Result<(), Status> {
+    for (field, value) in message.fields_mut() {
         let values = match value {
-            Value::List(values) => values.as_slice(),
-            value => std::slice::from_ref(value),
+            Value::List(values) => values.as_mut_slice(),
+            value => std::slice::from_mut(value),
         };
         for value in values {
-            match value {
-                Value::String(name) if !name.is_empty() => {
-                    let by_server = |unknown| state.find_server(name).map_err(|_| unknown);
-                    clusters
-                        .push(state.find_cluster(name).or_else(|unknown| by_server(unknown).map(|(c, _)| c)));
+            let cluster = match value {
+                Value::String(name) if !name.is_empty() => resolve_name(field.name(), name, state)?,
+                Value::U64(id) if field.name() == "recovery" => Some(found(of_recovery(*id, state))?),
+                Value::Message(inner) => {
+                    resolve_message(inner, state, clusters)?;
+                    None
                 }
-                Value::U64(id) if field.name() == "recovery" => clusters.push(of_recovery(*id, state)),
-                Value::Message(inner) => clusters.extend(concerned(inner, state)),
-                _ => {}
-            }
+                _ => None,
+            };
+            clusters.extend(
+                cluster.map(|cluster| Named { id: cluster.id.0.clone(), alias: cluster.alias.clone() }),
+            );
         }
     }
-    clusters
+    Ok(())
+}
+
+/// Replaces `name` by an id and returns the cluster concerned, or `None` if the field holds plain text.
+fn resolve_name<'a>(field: &str, name: &mut String, state: &'a State) -> Result<Option<&'a Cluster>, Status> {
+    let as_cluster = |name: &str| state.find_cluster(name).map(|cluster| (cluster, cluster.id.0.clone()));
+    let as_server =
+        |name: &str| state.find_server(name).map(|(cluster, member)| (cluster, member.server.0.clone()));
+    let (cluster, id) = found(match content_of(field) {
+        Some(Content::Cluster) => as_cluster(name),
+        Some(Content::Server) => as_server(name),
+        Some(Content::ServerOrCluster) => as_server(name).or_else(|_| as_cluster(name)),
+        Some(Content::Text) => return Ok(None),
+        None => return Err(denied(format!("only an operator of all clusters may set `{field}`"))),
+    })?;
+    *name = id;
+    Ok(Some(cluster))
 }
 
 fn of_recovery(id: u64, state: &State) -> Result<&Cluster, Refusal> {
@@ -59,6 +104,31 @@ fn of_recovery(id: u64, state: &State) -> Result<&Cluster, Refusal> {
     cluster.ok_or_else(|| Refusal::Unknown { what: "recovery".into(), name: id.to_string(), near: vec![] })
 }
 
-fn named(cluster: &Cluster) -> Named {
-    Named { id: cluster.id.0.clone(), alias: cluster.alias.clone() }
+#[cfg(test)]
+mod tests {
+    use prost_reflect::Kind;
+
+    use super::*;
+
+    #[test]
+    fn every_text_field_that_an_operator_can_send_is_classified() {
+        let services = proto::POOL.services().filter(|service| service.package_name() == "quorate.v1");
+        let methods = services.flat_map(|service| service.methods().collect::<Vec<_>>());
+        let of_operators = methods.filter(|method| {
+            let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+            Role::needed(&path) == Some(Role::Operator)
+        });
+        let mut messages: Vec<_> = of_operators.map(|method| method.input()).collect();
+        assert!(messages.len() > 10);
+        while let Some(message) = messages.pop() {
+            for field in message.fields() {
+                assert!(!field.is_map(), "{}: names in maps are not resolved", field.full_name());
+                match field.kind() {
+                    Kind::String => assert!(content_of(field.name()).is_some(), "{}", field.full_name()),
+                    Kind::Message(inner) => messages.push(inner),
+                    _ => {}
+                }
+            }
+        }
+    }
 }

@@ -17,7 +17,6 @@ use crate::{
         args::{ArrangeVerb, Switch, Threads, Way},
         connect::Session,
         error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
-        fate::{Asked, Fate},
         json,
         show::paint::Paint,
     },
@@ -32,22 +31,6 @@ use crate::{
 const WAIT_MS: u32 = 2_000;
 /// How long nobody may answer before the wait is given up; the operation goes on without us.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-
-impl Asked for pb::ArrangeRequest {
-    const FATE: Fate = Fate::ChangesOnce;
-}
-
-impl Asked for pb::ListOperationsRequest {
-    const FATE: Fate = Fate::Reads;
-}
-
-impl Asked for pb::ListErrantRequest {
-    const FATE: Fate = Fate::Reads;
-}
-
-impl Asked for pb::WaitOperationRequest {
-    const FATE: Fate = Fate::Reads;
-}
 
 fn client(channel: Channel) -> ArrangeClient<Channel> {
     ArrangeClient::new(channel).max_decoding_message_size(super::ANSWER_BYTES_MAX)

@@ -31,6 +31,7 @@ fn as_json(answer: &pb::CheckResponse) -> Value {
     };
     json!({
         "findings": answer.findings.iter().map(finding).collect::<Vec<_>>(),
+        "warnings": answer.warnings.iter().map(finding).collect::<Vec<_>>(),
         "servers": answer.servers, "nodes": answer.nodes,
     })
 }
@@ -54,8 +55,16 @@ fn as_text(answer: &pb::CheckResponse, paint: Paint) -> String {
     }
     let nodes: Vec<String> = answer.nodes.iter().map(u64::to_string).collect();
     let looked = format!("{} servers looked at from nodes {}", answer.servers.len(), nodes.join(", "));
+    if !answer.warnings.is_empty() {
+        text.push_str(&format!("{}\n", paint.bold("Warnings:")));
+    }
+    for warning in &answer.warnings {
+        let server = if warning.server.is_empty() { String::new() } else { format!("{}: ", warning.server) };
+        let check = paint.warn(&warning.check);
+        text.push_str(&format!("  {check}: {server}{}\n    {}\n", warning.text, warning.mend));
+    }
     match answer.findings.is_empty() {
-        true => format!("{}: {looked}\n", paint.good("nothing to mend")),
+        true => format!("{text}{}: {looked}\n", paint.good("nothing to mend")),
         false => text + &paint.dim(&format!("{looked}\n")),
     }
 }
@@ -75,7 +84,12 @@ mod tests {
         };
         let findings =
             vec![finding("db1:3306", "it lacks RELOAD", &[1, 2]), finding("db1:3306", "it is odd", &[2])];
-        let answer = pb::CheckResponse { findings, servers: vec!["db1:3306".into()], nodes: vec![1, 2] };
+        let answer = pb::CheckResponse {
+            findings,
+            servers: vec!["db1:3306".into()],
+            nodes: vec![1, 2],
+            warnings: vec![],
+        };
         let text = as_text(&answer, Paint(false));
         assert_eq!(
             text,
