@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 
 pub use self::overrides::{ClusterPolicy, GROUP_WIDE_KEYS, Overrides};
 use super::{
+    filters::{self, Filter},
     lag::LagSource,
     replication_tls::ReplicationTls,
     sinks::{self, AskFirst, Sink},
@@ -206,6 +207,13 @@ const ADDED: &[(&str, &str, u32)] = &[
     ("write_probe_interval_ms", "1000", 8),
     ("failover_stalled_commits_ms", "15000", 8),
     ("reopen_restarted_primary", "true", 8),
+    ("never_promote", "[]", 8),
+    ("never_recover", "[]", 8),
+    ("failover_clusters", r#"["*"]"#, 8),
+    ("source_repair_clusters", r#"["*"]"#, 8),
+    ("cluster_alias_query", "null", 8),
+    ("cluster_aliases", "[]", 8),
+    ("server_alias_query", "null", 8),
 ];
 
 /// All times in milliseconds; log time where the replicated state measures them. The comments are the reference of the keys:
@@ -351,6 +359,28 @@ pub struct Policy {
     /// Make a primary writable again that restarted read-only, if it lost nothing and no other server is writable. Default true.
     #[serde(skip_serializing_if = "is_true")]
     pub reopen_restarted_primary: bool,
+    /// [Filters](coming-from.md#filters) for servers that are never promoted, whatever their promotion rule. Default empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub never_promote: Vec<Filter>,
+    /// Filters for primaries and intermediate sources whose failure is not repaired automatically. Default empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub never_recover: Vec<Filter>,
+    /// Filters for the clusters that are failed over automatically. Default `["*"]`.
+    #[serde(skip_serializing_if = "filters::is_everything")]
+    pub failover_clusters: Vec<Filter>,
+    /// Filters for the clusters in which the replicas of a dead intermediate source are moved automatically. Default `["*"]`.
+    #[serde(skip_serializing_if = "filters::is_everything")]
+    pub source_repair_clusters: Vec<Filter>,
+    /// A `SELECT` that the primary of a cluster without an alias answers with that alias. Default null.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cluster_alias_query: Option<String>,
+    /// Aliases for clusters that have none, by a filter for the primary: `[["^db-orders", "orders"]]`; `cluster_alias_query` comes
+    /// first. Default empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cluster_aliases: Vec<(Filter, String)>,
+    /// A `SELECT` of a server's alias, which becomes its tag `quorate:alias`. Default null.
+    #[serde(skip_serializing_if = "is_default")]
+    pub server_alias_query: Option<String>,
 }
 
 /// Longest time that a policy may name: 366 days.
@@ -422,6 +452,13 @@ impl Default for Policy {
             write_probe_interval_ms: WRITE_PROBE_INTERVAL_MS,
             failover_stalled_commits_ms: STALLED_COMMITS_DELAY_MS,
             reopen_restarted_primary: true,
+            never_promote: Vec::new(),
+            never_recover: Vec::new(),
+            failover_clusters: filters::everything(),
+            source_repair_clusters: filters::everything(),
+            cluster_alias_query: None,
+            cluster_aliases: Vec::new(),
+            server_alias_query: None,
         }
     }
 }
@@ -473,8 +510,7 @@ impl Policy {
         sinks::check(&self.sinks)?;
         self.ask_first.as_ref().map_or(Ok(()), AskFirst::check)?;
         self.lag_by.as_ref().map_or(Ok(()), LagSource::check)?;
-        let asked = self.datacenter_query.as_deref().map_or(Ok(()), super::query::check);
-        asked.map_err(|why| format!("policy key `datacenter_query` {why}"))?;
+        self.check_queries_and_filters()?;
         at_least("primary_probe_interval_ms", self.primary_probe_interval_ms, 50)?;
         at_least("replica_probe_interval_ms", self.replica_probe_interval_ms, 100)?;
         at_least("inventory_interval_ms", self.inventory_interval_ms, 1_000)?;
@@ -499,6 +535,24 @@ impl Policy {
         at_least("recoveries_keep", self.recoveries_keep, 10)?;
         at_least("moves_at_once", self.moves_at_once.into(), 1)?;
         at_least("semi_sync_acks", self.semi_sync_acks.into(), 1)
+    }
+
+    fn check_queries_and_filters(&self) -> Result<(), String> {
+        let query =
+            |sql: &Option<String>| sql.as_deref().map_or(Ok(()), super::query::check).map_err(str::to_owned);
+        let results = [
+            ("datacenter_query", query(&self.datacenter_query)),
+            ("cluster_alias_query", query(&self.cluster_alias_query)),
+            ("server_alias_query", query(&self.server_alias_query)),
+            ("never_promote", filters::check_for_servers(&self.never_promote)),
+            ("never_recover", filters::check_for_servers(&self.never_recover)),
+            ("failover_clusters", filters::check(self.failover_clusters.iter())),
+            ("source_repair_clusters", filters::check(self.source_repair_clusters.iter())),
+            ("cluster_aliases", filters::check(self.cluster_aliases.iter().map(|(filter, _)| filter))),
+        ];
+        results
+            .into_iter()
+            .try_for_each(|(key, result)| result.map_err(|why| format!("policy key `{key}` {why}")))
     }
 
     /// Upper bounds: whoever adds such a value to a time gets a time.

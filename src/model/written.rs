@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 pub struct Written {
     /// Its name.
     pub gtid: String,
+    /// The binlog file that holds the transaction; empty if that is unknown.
+    pub binlog: String,
     /// When it began to be written, Unix seconds.
     pub at_s: u32,
     /// `server_id` of who wrote it first.

@@ -128,7 +128,7 @@ pub fn summary(state: &State, cluster: &Cluster, problems: &[ProblemView]) -> pb
         problems: problems.iter().map(|p| p.code.to_string()).collect(),
         blocked: state.blocked(&cluster.id),
         recovery: cluster.slot,
-        recoveries_enabled: state.recoveries_switch.enabled && cluster.recoveries.enabled,
+        recoveries_enabled: state.recovers_primary(cluster),
         durability: durability_mode(&cluster.durability).to_owned(),
     }
 }

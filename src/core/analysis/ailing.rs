@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use super::{Code, members, observation::AttemptEnd, problem::View, sources};
 use crate::{
-    core::{analysis::members::server::Server, structure::Member},
+    core::{
+        analysis::members::server::Server,
+        structure::{Cluster, Member},
+    },
     model::{
         policy::{Ackers, OnDeadSource, OnReadOnlyPrimary, Policy},
         server::ServerId,
@@ -24,11 +27,24 @@ pub fn opens(policy: &Policy) -> bool {
     policy.on_read_only_primary == OnReadOnlyPrimary::Open || policy.demote_isolated_ms > 0
 }
 
+/// Returns whether the policy has the replicas of a dead intermediate source in this cluster moved.
+pub fn repairs_sources(policy: &Policy, cluster: &Cluster) -> bool {
+    let (primary, alias) = (cluster.primary_member().map(|member| &member.address), cluster.alias.as_deref());
+    policy.on_dead_source == OnDeadSource::Move
+        && policy.source_repair_clusters.iter().any(|filter| filter.matches_cluster(primary, alias))
+}
+
 /// Those that this node sees, as far as policy wants them mended.
 pub fn seen(view: &View<'_>) -> Ailing {
     let mut ailing = Ailing::new();
-    if view.policy.on_dead_source == OnDeadSource::Move {
-        ailing.extend(sources::dead(view).into_iter().map(|server| (Code::DeadIntermediateSource, server)));
+    if repairs_sources(view.policy, view.cluster) {
+        let is_ignored = |member: &Member| {
+            view.policy.never_recover.iter().any(|filter| filter.matches_server(&member.address))
+        };
+        let dead = sources::dead(view)
+            .into_iter()
+            .filter(|server| !view.cluster.members.get(server).is_some_and(is_ignored));
+        ailing.extend(dead.map(|server| (Code::DeadIntermediateSource, server)));
     }
     ailing.extend(away(view).map(|server| (Code::UnreachableReplica, server)));
     let Some(primary) = view.cluster.primary_member() else { return ailing };

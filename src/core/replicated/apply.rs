@@ -4,6 +4,7 @@ mod cluster_policy;
 mod decisions;
 mod desired;
 mod invariants;
+mod locks;
 mod members;
 mod observations;
 mod operations;
@@ -24,7 +25,7 @@ use super::{
 use crate::{
     core::refusal::Refusal,
     mistake::{Mistake, planted},
-    model::server::ClusterId,
+    model::server::{ClusterId, ServerId},
 };
 use members::Adoption;
 
@@ -180,6 +181,8 @@ impl State {
             }
             Change::RecordStarts { cluster, starts } => self.record_starts(cluster, starts),
             Change::RecordPrimaryRun { cluster, run } => self.record_primary_run(cluster, *run),
+            Change::LockServer { server, for_ms, why } => self.lock_server(context, server, *for_ms, why),
+            Change::UnlockServer { server, lock } => self.unlock_server(context, server, *lock),
         }
     }
 
@@ -210,6 +213,9 @@ impl State {
         }
         self.downtimes.retain(|_, pause| pause.until_ms > now);
         self.maintenance.retain(|_, pause| pause.until_ms > now);
+        let is_member =
+            |server: &ServerId| self.clusters.values().any(|cluster| cluster.members.contains_key(server));
+        self.locks.retain(|server, lock| lock.pause.until_ms > now && is_member(server));
         self.rules.retain(|_, rule| rule.until_ms.is_none_or(|until| until > now));
         let window = self.policy.breaker_window_ms;
         self.starts.retain(|start| start.saturating_add(window) > now);

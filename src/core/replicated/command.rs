@@ -440,6 +440,22 @@ pub enum Change {
         /// The primary's current run.
         run: PrimaryRun,
     },
+    /// Takes the maintenance lock of a server. The change is refused while the server is locked.
+    LockServer {
+        /// The server to lock.
+        server: ServerId,
+        /// The duration in log time.
+        for_ms: u64,
+        /// The reason.
+        why: String,
+    },
+    /// Ends the maintenance lock of a server.
+    UnlockServer {
+        /// The locked server.
+        server: ServerId,
+        /// The id that the lock must have; `None` ends any lock.
+        lock: Option<u64>,
+    },
 }
 
 /// What became of telling a sink of an event.

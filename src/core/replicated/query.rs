@@ -8,7 +8,7 @@ use super::{
 use crate::{
     core::{
         agreement::Question,
-        analysis::Class,
+        analysis::{Class, ailing},
         refusal::Refusal,
         structure::{Cluster, Member, Switch, orders::StandingOrder},
     },
@@ -120,9 +120,52 @@ impl State {
         self.clusters.values().flat_map(|c| c.members.values()).map(|m| m.address.to_string())
     }
 
-    /// Promotion rule of a server.
+    /// Returns the promotion rule of a server. Policy `never_promote` overrides the rule that was set.
     pub fn rule_of(&self, server: &ServerId) -> PromotionRule {
+        if self.is_never_promoted(server) {
+            return PromotionRule::MustNot;
+        }
         self.rules.get(server).map(|r| r.rule).unwrap_or_default()
+    }
+
+    fn is_never_promoted(&self, server: &ServerId) -> bool {
+        // Finding a server's cluster takes a pass over the fleet, and most groups have no such filter.
+        if self.policy.never_promote.is_empty() && self.cluster_policies.is_empty() {
+            return false;
+        }
+        self.cluster_of(server).is_some_and(|cluster| {
+            let address = &cluster.members[server].address;
+            self.policy_of(&cluster.id).never_promote.iter().any(|filter| filter.matches_server(address))
+        })
+    }
+
+    /// Returns whether the switches and the policy's filters allow automatic failovers of a cluster.
+    pub fn recovers_primary(&self, cluster: &Cluster) -> bool {
+        self.recoveries_switch.enabled && cluster.recoveries.enabled && self.filter_refusal(cluster).is_none()
+    }
+
+    /// Returns whether the switches and the policy allow moving the replicas of a cluster's dead intermediate sources.
+    pub fn repairs_sources(&self, cluster: &Cluster) -> bool {
+        self.recoveries_switch.enabled
+            && cluster.recoveries.enabled
+            && ailing::repairs_sources(self.policy_of(&cluster.id), cluster)
+    }
+
+    /// Returns why the policy's filters exclude a cluster from automatic failovers.
+    fn filter_refusal(&self, cluster: &Cluster) -> Option<Refusal> {
+        let policy = self.policy_of(&cluster.id);
+        let (primary, alias) =
+            (cluster.primary_member().map(|member| &member.address), cluster.alias.as_deref());
+        let ignored = primary
+            .and_then(|primary| policy.never_recover.iter().find(|filter| filter.matches_server(primary)));
+        let why = match ignored {
+            Some(filter) => format!("`{}` in `never_recover` matches its primary", filter.text()),
+            None if policy.failover_clusters.iter().any(|filter| filter.matches_cluster(primary, alias)) => {
+                return None;
+            }
+            None => "no filter in `failover_clusters` matches it".to_owned(),
+        };
+        Some(Refusal::RecoveriesDisabled { scope: "for this cluster".into(), by: "policy".into(), why })
     }
 
     /// Datacenter of an address by policy: the full address first, then the host, then the longest pattern that it is like.
@@ -161,6 +204,9 @@ impl State {
         if !cluster.recoveries.enabled && !planted(Mistake::ClusterSwitchIgnored) {
             return Some(disabled(&cluster.recoveries, "for this cluster"));
         }
+        if let Some(refusal) = self.filter_refusal(cluster) {
+            return Some(refusal);
+        }
         let left = |until: u64| until.saturating_sub(self.log_time_ms) / 1_000;
         if let Some(pause) = self.maintenance.get(&cluster.id) {
             return Some(Refusal::Maintenance {
@@ -187,6 +233,11 @@ impl State {
         {
             let (server, by) = ("cluster".into(), format!("operation {} ({})", operation.id, operation.wish));
             return Some(Refusal::Held { server, by });
+        }
+        if kind == Kind::Switchover
+            && let Some(refusal) = self.locks.keys().find_map(|server| self.lock_refusal(cluster, server))
+        {
+            return Some(refusal);
         }
         let holder = cluster.slot.and_then(|id| self.recoveries.get(&id))?;
         if holder.undoing() && kind != Kind::Switchover {
@@ -260,6 +311,7 @@ impl State {
     pub fn next_expiry(&self) -> Option<u64> {
         let blocks = self.blocks.values().filter(|b| b.lifted.is_none()).map(|b| b.until_ms);
         let pauses = self.downtimes.values().chain(self.maintenance.values()).map(|p| p.until_ms);
+        let pauses = pauses.chain(self.locks.values().map(|lock| lock.pause.until_ms));
         let rules = self.rules.values().filter_map(|r| r.until_ms);
         let back_offs =
             self.clusters.values().map(|c| c.retry_not_before_ms).filter(|at| *at > self.log_time_ms);
@@ -274,6 +326,24 @@ impl State {
 mod tests {
     use super::*;
     use crate::{core::samples, model::server::Flavor};
+
+    #[test]
+    fn filters_ban_servers_and_exclude_clusters() {
+        let cluster = samples::cluster(Flavor::MySql, 3);
+        let mut state = State::default();
+        state.clusters.insert(cluster.id.clone(), cluster.clone());
+        state.policy.never_promote = vec!["^db2".into()];
+        assert_eq!(state.rule_of(&samples::id(2)), PromotionRule::MustNot);
+        assert_eq!(state.rule_of(&samples::id(3)), PromotionRule::Neutral);
+        assert_eq!(state.automatic_pause(&cluster), None);
+        state.policy.never_recover = vec!["^db1".into()];
+        assert!(state.automatic_pause(&cluster).unwrap().to_string().contains("never_recover"));
+        (state.policy.never_recover, state.policy.failover_clusters) = (Vec::new(), Vec::new());
+        assert!(state.automatic_pause(&cluster).unwrap().to_string().contains("failover_clusters"));
+        assert!(state.repairs_sources(&cluster));
+        state.policy.source_repair_clusters = vec!["no-such-cluster".into()];
+        assert!(!state.repairs_sources(&cluster));
+    }
 
     #[test]
     fn a_server_is_found_by_its_name_as_a_terminal_shows_it() {

@@ -77,6 +77,15 @@ pub struct Rule {
     pub until_ms: Option<u64>,
 }
 
+/// An operator's lock on one server. It refuses moves and switchovers, and does not hold back a failover.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServerLock {
+    /// The index of the log entry that took the lock.
+    pub id: u64,
+    /// The owner, the reason and the expiry.
+    pub pause: Pause,
+}
+
 /// The state every node holds after applying the same entries.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct State {
@@ -143,6 +152,9 @@ pub struct State {
     /// Log index of the last `quorate confirm` of each member. Observers then forget how they recognised the server before.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub confirmed: BTreeMap<ServerId, u64>,
+    /// Maintenance locks, by server.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub locks: BTreeMap<ServerId, ServerLock>,
 }
 
 impl Default for State {
@@ -175,6 +187,7 @@ impl Default for State {
             sites: BTreeMap::new(),
             cluster_policies: BTreeMap::new(),
             confirmed: BTreeMap::new(),
+            locks: BTreeMap::new(),
         }
     }
 }

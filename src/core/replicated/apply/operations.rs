@@ -57,6 +57,7 @@ impl State {
             ended_ms: None,
         };
         self.check_jobs(cluster, &operation)?;
+        self.check_locks(cluster, &operation)?;
         let agreed = start.agreed.iter().map(|agreed| self.check_agreement(cluster, agreed));
         let agreed = agreed.collect::<Result<String, Refusal>>()?;
         let (id, name) = (operation.id, operation.cluster.clone());

@@ -162,7 +162,7 @@ impl State {
         Ok(Done::default())
     }
 
-    fn pause(&self, context: &Context<'_>, for_ms: u64, why: &str) -> Result<Pause, Refusal> {
+    pub(super) fn pause(&self, context: &Context<'_>, for_ms: u64, why: &str) -> Result<Pause, Refusal> {
         if for_ms == 0 || why.trim().is_empty() {
             return Err(Refusal::Invalid("give a duration above zero and a reason".into()));
         }

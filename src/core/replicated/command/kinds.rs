@@ -19,6 +19,8 @@ impl Change {
             Self::SetClusterPolicy { .. }
             | Self::SetDesired { .. }
             | Self::RecordStarts { .. }
+            | Self::LockServer { .. }
+            | Self::UnlockServer { .. }
             | Self::RecordPrimaryRun { .. } => DESIRED_STATE_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
@@ -88,6 +90,8 @@ impl Change {
             Self::SetDesired { .. } => "set_desired",
             Self::RecordStarts { .. } => "record_starts",
             Self::RecordPrimaryRun { .. } => "record_primary_run",
+            Self::LockServer { .. } => "lock_server",
+            Self::UnlockServer { .. } => "unlock_server",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
         }
