@@ -1,9 +1,12 @@
 //! Sinks: who is told of what happened, as policy names them (docs/publishing.md), and how far each has come.
 
+mod hooks;
+
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::hooks::{ChangeKind, ChangeOutcome, Hook, OnFailure, PreHook, check_pre_hooks};
 use super::address::Address;
 
 /// Most sinks, and most kinds of events or clusters that one of them names.
@@ -35,6 +38,27 @@ pub struct Sink {
     /// For how long an event is tried that is not taken; the next ones wait meanwhile.
     #[serde(default = "an_hour")]
     pub give_up_after_ms: u64,
+    /// The kinds of change whose events it receives. An empty list selects every event.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kinds: Vec<ChangeKind>,
+    /// The outcome whose events it receives.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<ChangeOutcome>,
+}
+
+impl Sink {
+    /// Returns its hook list, which is empty for other destinations.
+    pub fn hooks(&self) -> &[Hook] {
+        match &self.to {
+            Destination::Hooks(hooks) => hooks,
+            _ => &[],
+        }
+    }
+
+    /// Returns whether it has a hook list or selects by kind or outcome. Both need feature level 8.
+    pub fn uses_hook_selection(&self) -> bool {
+        matches!(self.to, Destination::Hooks(_)) || !self.kinds.is_empty() || self.outcome.is_some()
+    }
 }
 
 /// What is told. Programs and addresses stand in the nodes' own files, and policy names them: nobody runs or calls what he
@@ -48,13 +72,16 @@ pub enum Destination {
     Webhook(String),
     /// A key-value store of `[stores]`: it shows the present primaries, and is told of events by that alone.
     Store(String),
+    /// Programs of `[commands]` that run in order.
+    Hooks(Vec<Hook>),
 }
 
 impl Destination {
-    /// What it is called in the nodes' files.
+    /// Returns its name in the nodes' files. For a hook list, that is the first command.
     pub fn name(&self) -> &str {
         match self {
             Self::Command(name) | Self::Webhook(name) | Self::Store(name) => name,
+            Self::Hooks(hooks) => hooks.first().map_or("", |hook| &hook.command),
         }
     }
 }
@@ -65,6 +92,7 @@ impl fmt::Display for Destination {
             Self::Command(name) => write!(f, "command `{name}`"),
             Self::Webhook(name) => write!(f, "webhook `{name}`"),
             Self::Store(name) => write!(f, "store `{name}`"),
+            Self::Hooks(_) => write!(f, "the hook list that starts with `{}`", self.name()),
         }
     }
 }
@@ -173,6 +201,18 @@ pub struct Untold {
     pub why: String,
 }
 
+/// The delivery state of a sink that its cursor alone cannot express.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SinkProgress {
+    /// The last handled event of each cluster that is ahead of the cursor, by cluster id. The empty id stands for events of
+    /// the whole group.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ahead: BTreeMap<String, EventId>,
+    /// The event of the whole group whose failed delivery is shown as a problem of every cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_group_event: Option<EventId>,
+}
+
 /// Checks the sinks of a policy; the message names the key.
 pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
     let wrong = |what: String| Err(format!("policy key `sinks` {what}"));
@@ -180,10 +220,21 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
         return wrong(format!("has {} entries; {MOST} are the most", sinks.len()));
     }
     for (name, sink) in sinks {
-        let lists = [&sink.events, &sink.clusters];
-        let mut names =
-            lists.into_iter().flatten().map(String::as_str).chain([name.as_str(), sink.to.name()]);
-        if lists.iter().any(|list| list.len() > MOST) || names.any(|n| n.is_empty() || n.len() > NAME_MAX) {
+        let hooks = sink.hooks();
+        if hooks.is_empty() && matches!(sink.to, Destination::Hooks(_)) {
+            return wrong(format!("has an empty hook list for `{name}`"));
+        }
+        let lists = [&sink.events, &sink.clusters].into_iter().chain(hooks.iter().map(|hook| &hook.events));
+        let commands = hooks.iter().map(|hook| &hook.command);
+        let mut names = lists
+            .clone()
+            .flatten()
+            .chain(commands)
+            .map(String::as_str)
+            .chain([name.as_str(), sink.to.name()]);
+        let kinds = hooks.iter().map(|hook| hook.kinds.len()).chain([sink.kinds.len()]);
+        let mut lengths = lists.map(Vec::len).chain(kinds).chain([hooks.len()]);
+        if lengths.any(|length| length > MOST) || names.any(|n| n.is_empty() || n.len() > NAME_MAX) {
             return wrong(format!(
                 "has an entry `{name}` with a list of more than {MOST}, or a name that is not of 1 to {NAME_MAX} characters"
             ));

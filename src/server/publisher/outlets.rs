@@ -126,6 +126,7 @@ impl Tell for Outlets {
                 Err(why) => no(why),
             },
             Destination::Store(name) => self.shown(name, next.primary.into_iter().collect()),
+            Destination::Hooks(_) => no("a hook list is run one command at a time".to_owned()),
         }
     }
 
