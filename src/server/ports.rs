@@ -160,6 +160,16 @@ pub trait Peers: Send + Sync + 'static {
         by: String,
         request_id: Option<String>,
     ) -> BoxFuture<'static, Result<(u64, Outcome), String>>;
+    /// Asks a node to make its proxies hold the clients of a cluster's primary, and returns whether all of them confirmed.
+    fn hold_clients(
+        &self,
+        _node: u64,
+        _cluster: ClusterId,
+        _recovery: u64,
+        _expires_in_ms: u64,
+    ) -> BoxFuture<'static, Result<bool, String>> {
+        Box::pin(future::ready(Ok(true)))
+    }
 }
 
 /// The owner's end of a prober. Dropping it ends the prober.
