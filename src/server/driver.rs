@@ -2,6 +2,7 @@
 
 mod isolated;
 mod promotion;
+pub mod proxies;
 mod sequence;
 
 pub use self::{

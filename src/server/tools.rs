@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
-use super::{group::Group, ports::Ports};
+use super::{driver::proxies::Proxies, group::Group, ports::Ports};
 use crate::{core::replicated::State, raft::Leadership};
 
 /// The ports of one node, and its voice in the group.
@@ -15,12 +15,14 @@ pub struct Tools {
     pub ports: Ports,
     /// Proposing.
     pub group: Arc<Group>,
+    /// The proxies that are connected to this node.
+    pub proxies: Arc<Proxies>,
 }
 
 impl Tools {
     /// Over these ports.
     pub fn new(ports: Ports) -> Self {
-        Self { group: Arc::new(Group::new(ports.clone())), ports }
+        Self { group: Arc::new(Group::new(ports.clone())), proxies: Arc::default(), ports }
     }
 
     /// This node's id.

@@ -1,0 +1,102 @@
+//! Asks `quorate proxy` processes to hold their clients before a switchover makes the primary read-only.
+//!
+//! The hold only spares clients the read-only error. The fence remains the guarantee, so a switchover goes on without a proxy or
+//! node that stays silent, and a failover does not ask at all.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::{model::server::ClusterId, server::tools::Tools};
+
+/// The longest time that a switchover waits for proxies.
+const CONFIRM_WITHIN: Duration = Duration::from_millis(500);
+/// Requests that may be queued for one proxy.
+const QUEUE: usize = 64;
+
+/// A request to hold the clients of a cluster's primary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hold {
+    /// The cluster whose primary is about to become read-only.
+    pub cluster: ClusterId,
+    /// The id of the switchover, which is also the log index of its start.
+    pub recovery: u64,
+    /// The time after which a proxy releases its clients if it has learned of no decision.
+    pub expires_in_ms: u64,
+}
+
+/// The proxies that are connected to this node.
+#[derive(Debug, Default)]
+pub struct Proxies(Mutex<Registry>);
+
+#[derive(Debug, Default)]
+struct Registry {
+    subscribers: Vec<Subscriber>,
+    /// Requests that are not confirmed yet, by ticket.
+    unconfirmed: BTreeMap<u64, oneshot::Sender<()>>,
+    last_ticket: u64,
+}
+
+#[derive(Debug)]
+struct Subscriber {
+    /// Ids, aliases or member addresses.
+    clusters: Vec<String>,
+    requests: mpsc::Sender<(u64, Hold)>,
+}
+
+impl Proxies {
+    fn lock(&self) -> MutexGuard<'_, Registry> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Registers a proxy until the receiver is dropped. Each request comes with the ticket that confirms it.
+    pub fn subscribe(&self, clusters: Vec<String>) -> mpsc::Receiver<(u64, Hold)> {
+        let (requests, receiver) = mpsc::channel(QUEUE);
+        let mut registry = self.lock();
+        registry.subscribers.retain(|subscriber| !subscriber.requests.is_closed());
+        registry.subscribers.push(Subscriber { clusters, requests });
+        receiver
+    }
+
+    /// Records that a proxy holds its clients. An unknown ticket is ignored, because its switchover has gone on.
+    pub fn confirm(&self, ticket: u64) {
+        if let Some(confirmed) = self.lock().unconfirmed.remove(&ticket) {
+            let _ = confirmed.send(());
+        }
+    }
+
+    /// Sends the request to each proxy that knows the cluster by one of these names, and returns the confirmations.
+    fn request(&self, hold: &Hold, names: &BTreeSet<String>) -> Vec<oneshot::Receiver<()>> {
+        let mut registry = self.lock();
+        let Registry { subscribers, unconfirmed, last_ticket } = &mut *registry;
+        unconfirmed.retain(|_, confirmed| !confirmed.is_closed());
+        let mut confirmations = Vec::new();
+        for subscriber in
+            subscribers.iter().filter(|one| one.clusters.iter().any(|name| names.contains(name)))
+        {
+            *last_ticket += 1;
+            if subscriber.requests.try_send((*last_ticket, hold.clone())).is_ok() {
+                let (confirmed, confirmation) = oneshot::channel();
+                unconfirmed.insert(*last_ticket, confirmed);
+                confirmations.push(confirmation);
+            }
+        }
+        confirmations
+    }
+}
+
+/// Asks the proxies that are connected to this node, and returns whether all of them confirmed in time.
+pub async fn hold_here(tools: &Tools, hold: &Hold) -> bool {
+    let names: BTreeSet<String> = tools.read(|state| {
+        let Some(cluster) = state.clusters.get(&hold.cluster) else { return BTreeSet::new() };
+        let addresses = cluster.members.values().map(|member| member.address.to_string());
+        addresses.chain(cluster.alias.clone()).chain([cluster.id.0.clone()]).collect()
+    });
+    let confirmations = tools.proxies.request(hold, &names);
+    confirmations.is_empty() || tools.within(CONFIRM_WITHIN, join_all(confirmations)).await.is_some()
+}
