@@ -14,7 +14,7 @@ use super::{
     filters::{self, Filter},
     lag::LagSource,
     replication_tls::ReplicationTls,
-    sinks::{self, AskFirst, Sink},
+    sinks::{self, AskFirst, PreHook, Sink},
 };
 
 /// Who is preferred when a new primary is chosen.
@@ -207,6 +207,7 @@ const ADDED: &[(&str, &str, u32)] = &[
     ("write_probe_interval_ms", "1000", 8),
     ("failover_stalled_commits_ms", "15000", 8),
     ("reopen_restarted_primary", "true", 8),
+    ("pre_hooks", "[]", 8),
     ("never_promote", "[]", 8),
     ("never_recover", "[]", 8),
     ("failover_clusters", r#"["*"]"#, 8),
@@ -359,6 +360,9 @@ pub struct Policy {
     /// Make a primary writable again that restarted read-only, if it lost nothing and no other server is writable. Default true.
     #[serde(skip_serializing_if = "is_true")]
     pub reopen_restarted_primary: bool,
+    /// Commands that [run in order before](publishing.md#hooks-before-a-change) a failover, a switchover or a repair. Default empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pre_hooks: Vec<PreHook>,
     /// [Filters](coming-from.md#filters) for servers that are never promoted, whatever their promotion rule. Default empty.
     #[serde(skip_serializing_if = "is_default")]
     pub never_promote: Vec<Filter>,
@@ -452,6 +456,7 @@ impl Default for Policy {
             write_probe_interval_ms: WRITE_PROBE_INTERVAL_MS,
             failover_stalled_commits_ms: STALLED_COMMITS_DELAY_MS,
             reopen_restarted_primary: true,
+            pre_hooks: Vec::new(),
             never_promote: Vec::new(),
             never_recover: Vec::new(),
             failover_clusters: filters::everything(),
@@ -480,7 +485,8 @@ impl Policy {
     pub fn level(&self) -> u32 {
         let written = serde_json::to_value(self).unwrap_or_default();
         let added = ADDED.iter().filter(|(key, ..)| written.get(key).is_some());
-        added.map(|(.., level)| *level).max().unwrap_or(1)
+        let of_sinks = self.sinks.values().any(Sink::uses_hook_selection).then_some(8);
+        added.map(|(.., level)| *level).chain(of_sinks).max().unwrap_or(1)
     }
 
     /// Whether servers have datacenters.
@@ -510,6 +516,7 @@ impl Policy {
         sinks::check(&self.sinks)?;
         self.ask_first.as_ref().map_or(Ok(()), AskFirst::check)?;
         self.lag_by.as_ref().map_or(Ok(()), LagSource::check)?;
+        sinks::check_pre_hooks(&self.pre_hooks)?;
         self.check_queries_and_filters()?;
         at_least("primary_probe_interval_ms", self.primary_probe_interval_ms, 50)?;
         at_least("replica_probe_interval_ms", self.replica_probe_interval_ms, 100)?;

@@ -16,7 +16,7 @@ use crate::{
     model::{
         policy::{ClusterPolicy, Policy, PromotionRule},
         server::{ClusterId, ServerId},
-        sinks::EventId,
+        sinks::{EventId, SinkProgress},
         site::Site,
     },
 };
@@ -152,6 +152,9 @@ pub struct State {
     /// Log index of the last `quorate confirm` of each member. Observers then forget how they recognised the server before.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub confirmed: BTreeMap<ServerId, u64>,
+    /// The delivery state of each sink beyond its cursor, by the sink's name in policy.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sink_progress: BTreeMap<String, SinkProgress>,
     /// Maintenance locks, by server.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub locks: BTreeMap<ServerId, ServerLock>,
@@ -187,6 +190,7 @@ impl Default for State {
             sites: BTreeMap::new(),
             cluster_policies: BTreeMap::new(),
             confirmed: BTreeMap::new(),
+            sink_progress: BTreeMap::new(),
             locks: BTreeMap::new(),
         }
     }
