@@ -1,5 +1,9 @@
 //! Text from outside, made fit to be kept, logged and shown on a terminal.
 
+mod redact;
+
+pub use self::redact::redact_passwords;
+
 /// At most `most` characters of `text`. What would move a cursor, change a direction of writing, hide, or begin a new
 /// line is written out (`\u{1b}`); what was cut off is shown as ` ...`.
 pub fn tame(text: &str, most: usize) -> String {

@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 
 use mysql_async::{DriverError, Error, IoError, ServerError};
 
-use crate::model::words::tame;
+use crate::model::words::{redact_passwords, tame};
 
 /// Longest text of a server's error that is kept; their own are below 512 characters.
 const MESSAGE_MAX: usize = 512;
@@ -128,7 +128,7 @@ impl SessionError {
 
     /// Sorts a server's error by its number (MySQL 9.x and MariaDB 10.11 server error references).
     pub(super) fn from_server(code: u16, state: &str, message: &str) -> Self {
-        let message = tame(message.trim(), MESSAGE_MAX);
+        let message = tame(&redact_passwords(message.trim()), MESSAGE_MAX);
         match code {
             // Wrong password or account, host not allowed or blocked, locked or expired account; 1698 and 4151: MariaDB.
             1044 | 1045 | 1129 | 1130 | 1698 | 1820 | 1862 | 3118 | 4151 => {

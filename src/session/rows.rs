@@ -2,7 +2,10 @@
 
 use mysql_async::{Column, Value};
 
-use crate::model::{server::Identity, words::tame};
+use crate::model::{
+    server::Identity,
+    words::{redact_passwords, tame},
+};
 
 /// One result set of a text query. Column names are in one spelling for all versions: lower case, `source` for
 /// `master`, `replica` for `slave`.
@@ -94,6 +97,11 @@ impl<'a> Row<'a> {
     /// The same as words of a server: at most `most` characters that steer nothing.
     pub fn words(&self, name: &str, most: usize) -> String {
         self.get(name).map(|text| tame(text, most)).unwrap_or_default()
+    }
+
+    /// Returns a statement, or a message that may quote one, as [`Self::words`] does but without passwords.
+    pub fn redacted(&self, name: &str, most: usize) -> String {
+        self.get(name).map(|text| tame(&redact_passwords(text), most)).unwrap_or_default()
     }
 
     /// A number; `None` where there is none.

@@ -10,7 +10,12 @@ use mysql_async::{
 use tokio::time::{Instant, timeout_at};
 
 use super::{Session, SessionError, literal};
-use crate::model::{gtid::GtidSet, server::Flavor, words::tame, written::Written};
+use crate::model::{
+    gtid::GtidSet,
+    server::Flavor,
+    words::{redact_passwords, tame},
+    written::Written,
+};
 
 /// A replica of this number is registered while the binlog is read; servers in use have smaller ones.
 const AS_SERVER: u32 = 4_294_900_000;
@@ -23,6 +28,7 @@ const FILES_MAX: usize = 5;
 
 /// Events, as both flavours number them.
 const QUERY: u8 = 2;
+const ROTATE: u8 = 4;
 const TABLE_MAP: u8 = 19;
 const GTID: u8 = 33;
 const TAGGED_GTID: u8 = 42;
@@ -37,10 +43,15 @@ impl Session {
         within: Duration,
     ) -> Result<Vec<Written>, SessionError> {
         let until = Instant::now() + within;
-        let file = match self.flavor() {
-            Flavor::MySql => String::new(),
-            Flavor::MariaDb => self.first_file(wanted, within).await?,
+        let files = self.binlog_files(within).await;
+        let (file, files) = match self.flavor() {
+            Flavor::MySql => (String::new(), files.unwrap_or_default()),
+            Flavor::MariaDb => {
+                let files = files?;
+                (self.first_file(&files, wanted, within).await?, files)
+            }
         };
+        let mut binlog = file.clone();
         // Each reader has a number of its own: a server drops whom it takes for one that came back.
         let number = AS_SERVER + self.id().unwrap_or_default() % 60_000;
         let Some(conn) = self.conn.take() else {
@@ -58,6 +69,12 @@ impl Session {
         while let Some(event) = timeout_at(until, stream.next()).await.map_err(silent)? {
             let event = event?;
             let (header, data) = (event.header(), event.data());
+            if header.event_type_raw() == ROTATE {
+                // The name follows the position, and may itself be followed by a checksum.
+                let name = data.get(8..).unwrap_or_default();
+                let known = files.iter().rev().find(|file| name.starts_with(file.as_bytes()));
+                binlog = known.cloned().unwrap_or_default();
+            }
             let gtid = match header.event_type_raw() {
                 TAGGED_GTID => Some(tagged_gtid(&event)?),
                 other => named(other, header.server_id(), data),
@@ -69,7 +86,13 @@ impl Session {
                     break;
                 }
                 let (at_s, server_id) = (header.timestamp(), header.server_id());
-                found.extend(is_wanted.then(|| Written { gtid, at_s, server_id, ..Written::default() }));
+                found.extend(is_wanted.then(|| Written {
+                    gtid,
+                    binlog: binlog.clone(),
+                    at_s,
+                    server_id,
+                    ..Written::default()
+                }));
                 continue;
             }
             let Some(written) = found.last_mut().filter(|_| is_wanted) else { continue };
@@ -84,16 +107,24 @@ impl Session {
         Ok(found)
     }
 
-    /// The newest binlog before which the server had nothing of it.
-    async fn first_file(&mut self, wanted: &GtidSet, within: Duration) -> Result<String, SessionError> {
-        // Else it would hide the names from an old replica.
-        self.run("SET @mariadb_slave_capability=4", within).await?;
+    /// Returns the names of the binlogs, oldest first.
+    async fn binlog_files(&mut self, within: Duration) -> Result<Vec<String>, SessionError> {
         let sets = self.run("SHOW BINARY LOGS", within).await?;
         let rows = sets.first().map(|set| set.rows().collect::<Vec<_>>()).unwrap_or_default();
-        let files: Vec<String> =
-            rows.iter().filter_map(|row| row.get("log_name").map(str::to_owned)).collect();
+        Ok(rows.iter().filter_map(|row| row.get("log_name").map(str::to_owned)).collect())
+    }
+
+    /// The newest binlog before which the server had nothing of it.
+    async fn first_file(
+        &mut self,
+        files: &[String],
+        wanted: &GtidSet,
+        within: Duration,
+    ) -> Result<String, SessionError> {
+        // Else it would hide the names from an old replica.
+        self.run("SET @mariadb_slave_capability=4", within).await?;
         let mut last = String::new();
-        for file in files.into_iter().rev().take(FILES_MAX) {
+        for file in files.iter().rev().take(FILES_MAX).cloned() {
             let sets =
                 self.run(&format!("SELECT BINLOG_GTID_POS({},4) AS place", literal(&file)), within).await?;
             let place = sets.first().and_then(|set| Some(set.first()?.get("place")?.to_owned()));
@@ -118,7 +149,7 @@ fn take_query(written: &mut Written, data: &[u8]) {
     let begins = 13 + status as usize + usize::from(*database) + 1;
     let statement = String::from_utf8_lossy(data.get(begins..).unwrap_or_default()).into_owned();
     if !matches!(statement.as_str(), "BEGIN" | "COMMIT") && written.statement.is_empty() {
-        written.statement = tame(&statement, STATEMENT_MAX);
+        written.statement = tame(&redact_passwords(&statement), STATEMENT_MAX);
     }
 }
 

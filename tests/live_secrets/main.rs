@@ -28,6 +28,7 @@ use std::{
 
 use certificates::{authority, leaf, of_client, of_node};
 use live::{Install, PASSWORD, REPL_PASSWORD, Server, one_at_a_time};
+use mysql_async::prelude::Queryable as _;
 use node::{Group, Ran, quorate, until};
 use quorate::{
     model::server::Flavor,
@@ -186,6 +187,38 @@ async fn change_primaries(stage: &mut Stage) {
     stage.look_around();
 }
 
+/// Statements that hold a password block a switchover, become an errant transaction, and stop an applier. Server 3 is a replica.
+async fn passwords_in_statements(stage: &Stage, flavor: Flavor) {
+    let primary = stage.json(1, &["topology", ALIAS])["primary"].clone();
+    let primary =
+        stage.servers.iter().find(|server| primary == server.address().to_string().as_str()).unwrap();
+    let (replica, address) = (&stage.servers[2], stage.address(3));
+    let shows = |words: &[&str], text: &str| {
+        until(&format!("{words:?} shows {text}"), || {
+            let ran = stage.at(1, &[words, &["--json"]].concat());
+            ran.out.contains(text) || ran.err.contains(text)
+        });
+    };
+    let mut client = primary.app().await;
+    let slow = tokio::spawn(async move {
+        let _killed = client.query_drop(format!("SELECT SLEEP(600) AS password, '{OTHER}'")).await;
+    });
+    shows(&["switchover", ALIAS, "--dry-run"], "SLEEP(600)");
+    primary.kill_sessions_of("app").await;
+    slow.await.unwrap();
+
+    if flavor == Flavor::MySql {
+        replica.sql("SET GLOBAL super_read_only=OFF").await;
+    }
+    replica.sql(&format!("CREATE USER 'report'@'%' IDENTIFIED BY '{OTHER}'")).await;
+    shows(&["errant", &address], "CREATE USER");
+    // In a domain of its own, so that MariaDB fails on the statement and not on the order of GTIDs.
+    let domain = if flavor == Flavor::MariaDb { "SET gtid_domain_id=9; " } else { "" };
+    primary.sql(&format!("{domain}CREATE USER 'report'@'%' IDENTIFIED BY '{OTHER}'")).await;
+    shows(&["problems"], "1396");
+    stage.look_around();
+}
+
 /// The stream as it comes over the wire, from the beginning to an acknowledgement.
 async fn event_stream(stage: &Stage) -> Vec<u8> {
     use prost::Message;
@@ -283,6 +316,7 @@ async fn no_secret_is_shown(flavor: Flavor) {
     wrong_passwords(&stage, &install).await;
     stage.wait_until_well();
     change_primaries(&mut stage).await;
+    passwords_in_statements(&stage, flavor).await;
 
     let mut places = vec![("the event stream".to_owned(), event_stream(&stage).await)];
     let (backup, restored) = backup(&mut stage);

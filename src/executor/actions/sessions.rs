@@ -132,7 +132,7 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
         user: text("user"),
         host: text("host"),
         command: text("command"),
-        statement: text("statement"),
+        statement: row.redacted("statement", STATEMENT_MAX),
         in_state,
         transaction: row.get("transaction_id").map(str::to_owned).zip(in_transaction),
     })

@@ -119,7 +119,7 @@ fn receiver(row: &Row<'_>) -> Receiver {
 
 pub(super) fn error(row: &Row<'_>, number: &str, text: &str) -> Option<(u32, String)> {
     let number: u32 = row.number(number)?;
-    (number != 0).then(|| (number, row.words(text, ERROR_MAX)))
+    (number != 0).then(|| (number, row.redacted(text, ERROR_MAX)))
 }
 
 fn position(row: &Row<'_>, file: &str, offset: &str) -> (String, u64) {
