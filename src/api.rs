@@ -21,7 +21,7 @@ mod status;
 mod topology;
 
 pub use self::{
-    bounded_listener::{BoundedListener, Guests},
+    bounded_listener::{BoundedListener, Guests, StreamPermit},
     call::entry::NameNeeded,
     listener::{Beside, Limits, ListenError, bind, serve, serve_reloadable, tell_where},
     status::{DOMAIN, ErrorInfo, error_info},

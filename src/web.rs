@@ -25,7 +25,7 @@ use tokio::net::TcpListener;
 use tonic::{service::Routes, transport::Server};
 
 use crate::{
-    api::{BoundedListener, backend::Backend},
+    api::{BoundedListener, Guests, backend::Backend},
     wire::{Files, Secured},
 };
 
@@ -52,6 +52,8 @@ struct Inside {
     node: Arc<dyn Backend>,
     /// The API's services, behind their limits.
     api: Routes,
+    /// The open connections of the port.
+    connections: Guests,
     names: Vec<String>,
     answers_alone: bool,
     changes_by_get: bool,
@@ -69,7 +71,18 @@ impl Port {
         let phases = Arc::<Mutex<metrics::Phases>>::default();
         tokio::spawn(metrics::follow(node.clone(), phases.clone()));
         let (seen, last) = Default::default();
-        let inside = Inside { node, api, names, answers_alone, changes_by_get, seen, gauge, phases, last };
+        let inside = Inside {
+            node,
+            api,
+            connections: bounded.guests(),
+            names,
+            answers_alone,
+            changes_by_get,
+            seen,
+            gauge,
+            phases,
+            last,
+        };
         let routes = routes(Arc::new(inside));
         let served = Server::builder().accept_http1(true).add_routes(bounded.noting(Routes::from(routes)));
         match tls.map(certificates::shown).transpose()? {

@@ -1,6 +1,9 @@
 //! Service `Arrange`: wishes, and the operations that carry them out.
 
-use tokio::sync::Mutex;
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
+use tokio::{sync::Mutex, time::timeout};
 use tonic::Status;
 
 use super::{
@@ -8,10 +11,11 @@ use super::{
     dispatcher::{Dispatcher, Mutation, found},
     forward::service,
     lists::{self, LIST_MAX},
-    status::{bad_field, refused},
+    status::{bad_field, check_words, refused},
 };
 use crate::{
     core::{
+        analysis::Severity,
         plan::arrange::{
             self, Ask, Want,
             wish::{self, Reading, Wish as Resolved},
@@ -34,6 +38,10 @@ const REPAIR_WAIT_MS: u32 = 1_000;
 /// How often the servers are read if automatic repairs keep outdating the reading.
 const READ_ATTEMPTS: u32 = 2;
 
+/// The most servers whose binlog positions are read in one call, and how long each is waited for.
+const POSITIONS_MAX: usize = 100;
+const POSITION_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The service.
 pub struct Arrange {
     /// Where its calls arrive.
@@ -45,6 +53,7 @@ service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::api::backend::Le
     list_operations(ListOperationsRequest) -> ListOperationsResponse;
     wait_operation(WaitOperationRequest) -> Operation;
     list_errant(ListErrantRequest) -> ListErrantResponse;
+    get_binlog_positions(GetBinlogPositionsRequest) -> GetBinlogPositionsResponse;
 });
 
 async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb::Operation, Status> {
@@ -95,24 +104,41 @@ async fn read(dispatcher: &Dispatcher, cluster: &ClusterId) -> Result<Reading, S
     }
 }
 
-fn want(want: pb::arrange_request::tend::Want) -> Want {
+fn want(want: pb::arrange_request::tend::Want) -> Result<Want, Status> {
     use pb::arrange_request::tend::Want as Asked;
-    match want {
+    Ok(match want {
         Asked::Replicate(true) => Want::Start,
         Asked::Replicate(false) => Want::Stop,
-        Asked::Restart(_) => Want::Restart,
+        Asked::Restart(true) => Want::Restart,
         Asked::ReadOnly(on) => Want::ReadOnly(on),
         Asked::DelayS(seconds) => Want::Delay(seconds),
-        Asked::FlushLogs(_) => Want::FlushLogs,
-        Asked::PurgeLogs(before) => Want::PurgeLogs(before),
-        Asked::Skip(_) => Want::Skip,
-        Asked::ReceiveAnew(_) => Want::ReceiveAnew,
-        Asked::AdoptErrant(_) => Want::AdoptErrant,
-        Asked::RebuildErrant(_) => Want::RebuildErrant,
-        Asked::RenewAccount(_) => Want::RenewAccount,
+        Asked::FlushLogs(true) => Want::FlushLogs,
+        Asked::PurgeLogs(before) => Want::PurgeLogs(plain_text("purge_logs", before)?),
+        Asked::Skip(true) => Want::Skip,
+        Asked::ReceiveAnew(true) => Want::ReceiveAnew,
+        Asked::AdoptErrant(true) => Want::AdoptErrant,
+        Asked::RebuildErrant(true) => Want::RebuildErrant,
+        Asked::RenewAccount(true) => Want::RenewAccount,
         Asked::Acknowledge(on) => Want::Acknowledge(on),
         Asked::Pair(on) => Want::Pair(on),
+        Asked::Restart(false)
+        | Asked::FlushLogs(false)
+        | Asked::Skip(false)
+        | Asked::ReceiveAnew(false)
+        | Asked::AdoptErrant(false)
+        | Asked::RebuildErrant(false)
+        | Asked::RenewAccount(false) => {
+            return Err(bad_field("want", "this action must be true where it is given"));
+        }
+    })
+}
+
+/// Checks an optional text that ends up in the audit trail.
+fn plain_text(field: &str, text: String) -> Result<String, Status> {
+    if !text.is_empty() {
+        check_words(field, &text, "is blank")?;
     }
+    Ok(text)
 }
 
 /// Resolves names; all of a wish belong to one cluster.
@@ -131,7 +157,7 @@ impl<'a> Names<'a> {
             Wish::Tend(tend) => {
                 let server = self.server(&tend.server)?;
                 let asked = tend.want.ok_or_else(|| bad_field("want", "say what it is to do"))?;
-                return Ok((self.cluster()?, Resolved::Tend(server, want(asked))));
+                return Ok((self.cluster()?, Resolved::Tend(server, want(asked)?)));
             }
             Wish::Below(below) => {
                 Ask::Below { servers: self.servers(&below.servers)?, target: self.server(&below.target)? }
@@ -139,7 +165,8 @@ impl<'a> Names<'a> {
             Wish::Replicas(replicas) => Ask::Replicas {
                 of: self.server(&replicas.of)?,
                 target: self.server(&replicas.target)?,
-                matching: Some(replicas.matching).filter(|pattern| !pattern.is_empty()),
+                matching: Some(plain_text("matching", replicas.matching)?)
+                    .filter(|pattern| !pattern.is_empty()),
             },
             Wish::Up(up) => Ask::Up { servers: self.servers(&up.servers)? },
             Wish::Regroup(of) => Ask::Regroup { of: self.server(&of)? },
@@ -249,9 +276,38 @@ async fn list_errant(
         connection: written.connection.unwrap_or(0),
         tables: written.tables.into_iter().collect(),
         statement: written.statement,
+        binlog: written.binlog,
     });
     let (server, set) = (member.address.to_string(), set.to_string());
     Ok(pb::ListErrantResponse { server, set, transactions: transactions.collect(), unread })
+}
+
+async fn get_binlog_positions(
+    dispatcher: Dispatcher,
+    input: pb::GetBinlogPositionsRequest,
+) -> Result<pb::GetBinlogPositionsResponse, Status> {
+    if input.servers.len() > POSITIONS_MAX {
+        return Err(bad_field("servers", format!("at most {POSITIONS_MAX}")));
+    }
+    let mut addresses = BTreeMap::new();
+    for name in &input.servers {
+        let (cluster, member) = dispatcher.look(|state| {
+            found(state.find_server(name)).map(|(cluster, member)| (cluster.id.clone(), member.clone()))
+        })?;
+        // The statement would hang behind stalled commits.
+        let is_critical = dispatcher.backend.problems(&cluster).iter().any(|problem| {
+            problem.severity == Severity::Critical && problem.server.as_ref() == Some(&member.server)
+        });
+        if !is_critical && !member.is_binlog_server() {
+            addresses.insert(member.server, member.address);
+        }
+    }
+    let backend = &dispatcher.backend;
+    let reads = addresses.into_values().map(|address| async move {
+        let position = timeout(POSITION_TIMEOUT, backend.binlog_position(&address)).await.ok()??;
+        Some((address.to_string(), position))
+    });
+    Ok(pb::GetBinlogPositionsResponse { positions: join_all(reads).await.into_iter().flatten().collect() })
 }
 
 async fn wait_operation(

@@ -57,6 +57,9 @@ pub enum Failure {
     /// Proposed; it may take effect now, later or never.
     #[error("its fate is unknown: {0}")]
     Unknown(String),
+    /// A part of the request took effect and the rest failed. The text says which, and what to do.
+    #[error("{0}")]
+    Incomplete(String),
     /// A server cannot be used as asked.
     #[error("{address}: {why}")]
     Server {
@@ -327,6 +330,24 @@ pub trait Backend: Send + Sync + 'static {
     ) -> Result<Vec<Written>, String> {
         Err("binlogs are not read here".into())
     }
+
+    /// Returns the end of a server's binlog as `FILE:POSITION`, if it can be read.
+    async fn binlog_position(&self, _address: &Address) -> Option<String> {
+        None
+    }
+
+    /// Returns the warnings of `check` about a cluster, or about one server of it.
+    async fn check_warnings(&self, _cluster: &ClusterId, _server: Option<&ServerId>) -> Vec<Found> {
+        Vec::new()
+    }
+
+    /// Registers a proxy of these clusters until the stream is dropped.
+    fn watch_holds(&self, _clusters: Vec<String>) -> BoxStream<'static, pb::Hold> {
+        Box::pin(futures::stream::empty())
+    }
+
+    /// Records that a proxy holds its clients.
+    fn confirm_hold(&self, _ticket: u64) {}
 
     /// Problems of a cluster, as this node sees them.
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView>;

@@ -3,7 +3,9 @@
 //! A connection must bring a request within [`FIRST_REQUEST`] of its being accepted, TLS and HTTP/2 handshakes included,
 //! and must take what is sent to it: one that takes nothing for [`TAKES_NOTHING`] is closed. Where there is no room, a
 //! newcomer gets the place of the one that has brought nothing for longest, if that had [`GRACE`]; else it is closed at
-//! once: nobody is let wait.
+//! once: nobody is let wait. Event streams may hold only a part of the connections ([`Guests::open_stream`]).
+
+mod streams;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -30,6 +32,7 @@ use tonic::{
     transport::server::{Connected, TcpConnectInfo, TlsConnectInfo},
 };
 
+pub use self::streams::StreamPermit;
 use super::limit::{Rules, limited};
 
 /// Within this a connection must have brought a request.
@@ -67,6 +70,8 @@ struct Inside {
     guests: HashMap<SocketAddr, Arc<Stay>>,
     /// Those that have brought no request yet, the first to come first; some may have in the meantime.
     strangers: BTreeMap<u64, Arc<Stay>>,
+    /// The number of open event streams of each connection that has any.
+    streams: HashMap<u64, usize>,
     /// How many came.
     came: u64,
     turned_away: u64,
@@ -81,6 +86,8 @@ struct Stay {
     called: AtomicBool,
     /// A newcomer has its place.
     dismissed: AtomicBool,
+    /// Its last request was an event stream that was refused, so it gives way to a new connection at once.
+    stream_refused: AtomicBool,
     reader: AtomicWaker,
 }
 
@@ -89,7 +96,7 @@ impl Inside {
     fn makes_room(&mut self) -> bool {
         while let Some((number, stay)) = self.strangers.first_key_value() {
             let (number, called) = (*number, stay.called.load(Ordering::Relaxed));
-            if !called && stay.since.elapsed() < GRACE {
+            if !called && !stay.stream_refused.load(Ordering::Relaxed) && stay.since.elapsed() < GRACE {
                 return false;
             }
             let Some(stay) = self.strangers.remove(&number) else { return false };
@@ -158,6 +165,7 @@ impl Guests {
             since: Instant::now(),
             called: AtomicBool::new(false),
             dismissed: AtomicBool::new(false),
+            stream_refused: AtomicBool::new(false),
             reader: AtomicWaker::new(),
         });
         inside.guests.insert(from, stay.clone());
@@ -228,11 +236,12 @@ impl Drop for Guest {
 impl Guest {
     /// Why nothing more is read from it.
     fn is_over(&mut self, context: &mut Context<'_>) -> Option<io::Error> {
+        // Also after a request: a refused event stream makes the connection evictable again.
+        self.stay.reader.register(context.waker());
         if self.stay.called.load(Ordering::Relaxed) {
             self.waited = None;
             return None;
         }
-        self.stay.reader.register(context.waker());
         if self.stay.dismissed.load(Ordering::Relaxed) {
             return Some(gone(self.from, "it brings no request, and others come", GRACE));
         }

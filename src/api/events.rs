@@ -5,7 +5,8 @@
 
 use std::{pin::Pin, time::Duration};
 
-use futures::Stream;
+use futures::{Stream, StreamExt as _};
+use prost::Message as _;
 use tokio::{sync::watch, time::timeout};
 use tonic::{Code, Request, Response, Status};
 
@@ -16,8 +17,8 @@ use super::{
     status::{bad_field, status},
 };
 use crate::{
-    core::replicated::{AuditEntry, State},
-    model::server::ClusterId,
+    core::replicated::{AuditEntry, EventKind, State},
+    model::{near::near, server::ClusterId, words::tame},
     proto::v1::{self as pb, events_client::EventsClient, events_server},
 };
 
@@ -30,6 +31,8 @@ const LIST_MAX: u32 = 10_000;
 /// Most kinds of one filter, and the longest name of one.
 const KINDS_MAX: usize = 64;
 const KIND_MAX: usize = 64;
+/// The most bytes of cluster names that one proxy may register.
+const HOLD_NAMES_BYTES_MAX: usize = 64 << 10;
 
 /// The service.
 pub struct Events {
@@ -39,6 +42,7 @@ pub struct Events {
 
 service!(Events: events_server::Events, EventsClient<crate::api::backend::LeaderChannel> {
     list_events(ListEventsRequest) -> EventBatch;
+    confirm_hold(ConfirmHoldRequest) -> ConfirmHoldResponse;
 }
     type WatchEventsStream = Pin<Box<dyn Stream<Item = Result<pb::EventBatch, Status>> + Send>>;
 
@@ -63,7 +67,28 @@ service!(Events: events_server::Events, EventsClient<crate::api::backend::Leader
         });
         Ok(Response::new(Box::pin(batches)))
     }
+
+    type WatchHoldsStream = Pin<Box<dyn Stream<Item = Result<pb::Hold, Status>> + Send>>;
+
+    async fn watch_holds(
+        &self,
+        request: Request<pb::WatchHoldsRequest>,
+    ) -> Result<Response<Self::WatchHoldsStream>, Status> {
+        let input = request.into_inner();
+        if input.encoded_len() > HOLD_NAMES_BYTES_MAX {
+            return Err(bad_field("clusters", format!("at most {HOLD_NAMES_BYTES_MAX} bytes")));
+        }
+        Ok(Response::new(self.dispatcher.backend.watch_holds(input.clusters).map(Ok).boxed()))
+    }
 );
+
+async fn confirm_hold(
+    dispatcher: Dispatcher,
+    input: pb::ConfirmHoldRequest,
+) -> Result<pb::ConfirmHoldResponse, Status> {
+    dispatcher.backend.confirm_hold(input.ticket);
+    Ok(pb::ConfirmHoldResponse {})
+}
 
 async fn list_events(dispatcher: Dispatcher, input: pb::ListEventsRequest) -> Result<pb::EventBatch, Status> {
     if input.limit > LIST_MAX {
@@ -95,6 +120,13 @@ impl Filter {
         let Some(filter) = filter else { return Ok(Self { cluster: None, kinds: vec![] }) };
         if filter.kinds.len() > KINDS_MAX || filter.kinds.iter().any(|kind| kind.len() > KIND_MAX) {
             return Err(bad_field("filter.kinds", format!("at most {KINDS_MAX}, of {KIND_MAX} characters")));
+        }
+        let is_unknown = |kind: &&String| serde_json::from_value::<EventKind>(kind.as_str().into()).is_err();
+        if let Some(kind) = filter.kinds.iter().find(is_unknown) {
+            let near = near(kind, EventKind::ALL.iter().map(|kind| kind.name()));
+            let hint =
+                if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
+            return Err(bad_field("filter.kinds", format!("no kind of event is called {kind:?}{hint}")));
         }
         let cluster = match filter.cluster.is_empty() {
             true => None,
@@ -154,6 +186,7 @@ fn check_kept(state: &State, from: u64) -> Result<(), Status> {
     ))
 }
 
+/// Converts an entry. Control characters are escaped, so that an event is one line wherever it is shown.
 fn event(state: &State, entry: &AuditEntry) -> pb::Event {
     pb::Event {
         index: entry.index,
@@ -165,8 +198,8 @@ fn event(state: &State, entry: &AuditEntry) -> pb::Event {
         alias: entry.cluster.as_ref().map(|c| alias_of(state, c)).unwrap_or_default(),
         server: entry.server.clone().unwrap_or_default(),
         recovery: entry.recovery.unwrap_or_default(),
-        by: entry.by.clone(),
-        text: entry.text.clone(),
+        by: tame(&entry.by, usize::MAX),
+        text: tame(&entry.text, usize::MAX),
     }
 }
 

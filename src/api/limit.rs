@@ -25,10 +25,11 @@ use tonic::{
 };
 
 use super::{
-    bounded_listener::{Guests, remote},
+    bounded_listener::{Guests, StreamPermit, remote},
     call::entry::Entry,
     status::status,
 };
+use crate::proto::{Rpc as _, v1 as pb};
 
 /// Requests that are answered at once.
 const AT_ONCE: usize = 256;
@@ -47,6 +48,9 @@ const BACKUP_WITHIN: Duration = Duration::from_secs(300);
 /// When one who was refused may try again, milliseconds.
 const AGAIN_MS: u64 = 500;
 
+/// The methods that keep their connection for as long as the client likes.
+const STREAMS: [&str; 2] = [pb::WatchEventsRequest::PATH, pb::WatchHoldsRequest::PATH];
+
 /// What kind of call it is, by its path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -62,7 +66,9 @@ impl Kind {
     fn of(path: &str) -> Self {
         match path {
             "/quorate.v1.Events/WatchEvents"
+            | "/quorate.v1.Events/WatchHolds"
             | "/quorate.v1.Recovery/WaitRecovery"
+            | "/quorate.v1.Arrange/WaitOperation"
             | "/grpc.health.v1.Health/Watch" => Self::Lasting,
             "/quorate.v1.Nodes/Backup" => Self::Backup,
             path if path.starts_with("/grpc.reflection.") => Self::Lasting,
@@ -95,6 +101,7 @@ pub struct Places {
 struct Place {
     _permit: OwnedSemaphorePermit,
     of: Option<(Places, SocketAddr)>,
+    stream: Option<StreamPermit>,
 }
 
 impl Drop for Place {
@@ -151,11 +158,12 @@ impl Places {
             }
             *count += 1;
         }
-        Ok(Place { _permit: permit, of: from.map(|from| (self.clone(), from)) })
+        Ok(Place { _permit: permit, of: from.map(|from| (self.clone(), from)), stream: None })
     }
 }
 
-fn overloaded(most: usize, what: &str, place: &str) -> Status {
+/// Returns the error for one request too many.
+pub fn overloaded(most: usize, what: &str, place: &str) -> Status {
     let text = format!("no more than {most} {what} at once {place} now; nothing was done, try again");
     status(Code::ResourceExhausted, "OVERLOADED", text, vec![("most", most.to_string())], Some(AGAIN_MS))
 }
@@ -203,22 +211,30 @@ impl Service<http::Request<AxumBody>> for Limited {
             return self.inner.call(request).boxed();
         };
         let kind = Kind::of(request.uri().path());
-        let place = match places.take(kind, remote(request.extensions())) {
+        let mut place = match places.take(kind, remote(request.extensions())) {
             Ok(place) => place,
             Err(status) => return std::future::ready(Ok(status.into_http())).boxed(),
         };
         let request = match kind {
-            Kind::Lasting => request,
-            Kind::Short | Kind::Backup => request.map(arriving),
+            // Reflection is the only method whose requests are a stream.
+            Kind::Lasting if request.uri().path().starts_with("/grpc.reflection.") => request,
+            Kind::Short | Kind::Lasting | Kind::Backup => request.map(arriving),
         };
         let (mut request, mut inner) = (request, self.inner.clone());
         let entry = entry.clone().map(|entry| (entry.signs(&request), entry));
+        let streams = guests.clone().filter(|_| STREAMS.contains(&request.uri().path()));
         async move {
             if let Some((signs, entry)) = entry {
                 match entry.admit(signs).await {
                     Ok(admitted) => request.extensions_mut().insert(admitted),
                     Err(status) => return Ok(status.into_http()),
                 };
+            }
+            if let Some(connections) = streams {
+                match connections.open_stream(request.extensions()) {
+                    Ok(permit) => place.stream = permit,
+                    Err(status) => return Ok(status.into_http()),
+                }
             }
             let answer = inner.call(request).await?;
             Ok(answer.map(|body| AxumBody::new(Taken::new(body, place, kind.taken_within()))))

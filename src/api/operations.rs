@@ -29,6 +29,7 @@ service!(Operations: operations_server::Operations, OperationsClient<crate::api:
     set_recoveries(SetRecoveriesRequest) -> Changed;
     set_downtime(SetDowntimeRequest) -> Changed;
     set_maintenance(SetMaintenanceRequest) -> Changed;
+    set_server_lock(SetServerLockRequest) -> Changed;
     set_promotion_rule(SetPromotionRuleRequest) -> Changed;
     set_tag(SetTagRequest) -> Changed;
     get_settings(GetSettingsRequest) -> Settings;
@@ -84,6 +85,26 @@ async fn set_maintenance(
     Ok(effect.await?.changed())
 }
 
+async fn set_server_lock(
+    dispatcher: Dispatcher,
+    input: pb::SetServerLockRequest,
+) -> Result<pb::Changed, Status> {
+    let pb::SetServerLockRequest { server, for_ms, why, lock, request_id, validate_only, by } = input;
+    check_pause(for_ms, &why)?;
+    if for_ms > 0 && lock > 0 {
+        return Err(bad_field("lock", "names the lock to end, so `for_ms` must be 0"));
+    }
+    let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
+    let effect = dispatcher.mutate(mutation, |state| {
+        let server = found(state.find_server(&server))?.1.server.clone();
+        Ok(match for_ms {
+            0 => Change::UnlockServer { server, lock: (lock > 0).then_some(lock) },
+            _ => Change::LockServer { server, for_ms, why },
+        })
+    });
+    Ok(effect.await?.changed())
+}
+
 fn check_pause(for_ms: u64, why: &str) -> Result<(), Status> {
     match for_ms > 0 || !why.is_empty() {
         true => check_words("why", why, "say why"),
@@ -124,6 +145,12 @@ async fn set_tag(dispatcher: Dispatcher, input: pb::SetTagRequest) -> Result<pb:
         return Err(bad_field(
             "tag_value",
             format!("up to {TAG_VALUE_MAX} characters, none of them a control character"),
+        ));
+    }
+    if remove && !tag_value.is_empty() {
+        return Err(bad_field(
+            "tag_value",
+            "must be empty with `remove`, which removes the tag whatever its value",
         ));
     }
     if !(1..=TARGETS_MAX).contains(&targets.len()) {
@@ -170,6 +197,16 @@ async fn get_settings(
                     server: server.0.clone(),
                     address: address(server),
                     pause: Some(pause(p, now)),
+                })
+                .collect(),
+            locks: state
+                .locks
+                .iter()
+                .map(|(server, lock)| pb::ServerLock {
+                    id: lock.id,
+                    server: server.0.clone(),
+                    address: address(server),
+                    pause: Some(pause(&lock.pause, now)),
                 })
                 .collect(),
             maintenance: state

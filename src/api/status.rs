@@ -168,6 +168,7 @@ impl From<Failure> for Status {
                 status(code, reason, text, vec![], None)
             }
             Failure::NotYet(_) => status(Code::Unimplemented, "NOT_IMPLEMENTED", text, vec![], None),
+            Failure::Incomplete(_) => status(Code::Aborted, "NOT_SUCCEEDED", text, vec![], None),
             Failure::Internal(_) => status(Code::Internal, "INTERNAL", text, vec![], None),
         }
     }

@@ -6,7 +6,7 @@ mod stalled;
 use tonic::Status;
 
 use super::{
-    backend::{Checked, DiscoverWish, Discovered},
+    backend::{Checked, DiscoverWish, Discovered, Found},
     convert::cluster::{members_found, summary, whole},
     dispatcher::{Dispatcher, Mutation, found},
     forward::service,
@@ -49,26 +49,30 @@ async fn check(dispatcher: Dispatcher, input: pb::CheckRequest) -> Result<pb::Ch
     let pb::CheckRequest { target, own } = input;
     let (cluster, server) = dispatcher.look(|state| match state.find_server(&target) {
         Ok((cluster, member)) => Ok((cluster.id.clone(), Some(member.server.clone()))),
+        Err(_) if target.is_empty() => Ok((ClusterId(String::new()), None)),
         Err(_) => found(state.find_cluster(&target)).map(|cluster| (cluster.id.clone(), None)),
     })?;
     let Checked { findings, servers, nodes } =
         dispatcher.backend.check(&cluster, server.as_ref(), own).await?;
-    let findings = findings.into_iter().map(|found| pb::Finding {
-        check: found.check,
-        server: found.server,
-        text: found.text,
-        mend: found.mend,
-        nodes: found.nodes.into_iter().collect(),
-    });
-    let warnings = missing_roles(&dispatcher).into_iter().collect();
-    Ok(pb::CheckResponse { findings: findings.collect(), servers, nodes, warnings })
+    let mut warnings = match own {
+        true => Vec::new(),
+        false => dispatcher.backend.check_warnings(&cluster, server.as_ref()).await,
+    };
+    warnings.extend(missing_roles(&dispatcher));
+    let convert = |all: Vec<Found>| all.into_iter().map(finding).collect();
+    Ok(pb::CheckResponse { findings: convert(findings), servers, nodes, warnings: convert(warnings) })
+}
+
+fn finding(found: Found) -> pb::Finding {
+    let Found { check, server, text, mend, nodes } = found;
+    pb::Finding { check, server, text, mend, nodes: nodes.into_iter().collect() }
 }
 
 /// Returns a warning if this node's file gives no roles.
-fn missing_roles(dispatcher: &Dispatcher) -> Option<pb::Finding> {
+fn missing_roles(dispatcher: &Dispatcher) -> Option<Found> {
     let has_roles = dispatcher.rules.as_ref()?.active().rules.are_set();
     let node = dispatcher.backend.node_id();
-    (!has_roles).then(|| pb::Finding {
+    (!has_roles).then(|| Found {
         check: "roles".into(),
         server: String::new(),
         text: format!(
@@ -76,7 +80,7 @@ fn missing_roles(dispatcher: &Dispatcher) -> Option<pb::Finding> {
              certificate from `tls.client_ca`"
         ),
         mend: "set `admins` and `viewers` under [rights] in the file of every node".into(),
-        nodes: vec![node],
+        nodes: [node].into(),
     })
 }
 
@@ -86,7 +90,9 @@ async fn discover(
 ) -> Result<pb::DiscoverResponse, Status> {
     let address =
         Address::parse_with_port(&input.address, SERVER_PORT).map_err(|error| bad_field("address", error))?;
-    if let Some(Outcome::Done { id, .. }) = dispatcher.replayed(&input.request_id)
+    // A take-over that adopted the cluster may still have failed to replace the ownership markers.
+    if !input.take_over
+        && let Some(Outcome::Done { id, .. }) = dispatcher.replayed(&input.request_id)
         && let Some(answer) = dispatcher.look(|state| {
             let (cluster, _) = state.member_at(&address)?;
             Some(discovered_again(cluster, id))

@@ -3,14 +3,16 @@
 mod binding;
 mod checking;
 mod discovering;
+mod membership;
 mod planning;
 mod problems;
 mod starting;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::StreamExt;
+use futures::{StreamExt, stream::BoxStream};
 use tokio::sync::watch;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Interceptor;
 
 use crate::{
@@ -36,9 +38,10 @@ use crate::{
         node::v1::{HelloRequest, HelloResponse, peer_client::PeerClient},
         v1 as pb,
     },
-    raft::{ChangeError, InitError, PeerStatus, ProposeError, Raft, ReadError},
+    raft::{InitError, PeerStatus, ProposeError, Raft, ReadError},
     server::{
         discovery::Discovery,
+        driver::proxies::Hold,
         group::SubmitError,
         leader::LeaderHandle,
         observer::{ObserverHandle, Views},
@@ -193,6 +196,30 @@ impl Backend for NodeBackend {
         self.tools.ports.servers.trail(address, executed, wanted).await
     }
 
+    async fn binlog_position(&self, address: &Address) -> Option<String> {
+        let servers = &self.tools.ports.servers;
+        // MySQL 8.2 renamed the statement; MariaDB and older versions of MySQL know only the old name.
+        let row = match servers.query(address, "SHOW BINARY LOG STATUS").await {
+            Ok(row) => row,
+            Err(_) => servers.query(address, "SHOW MASTER STATUS").await.ok()?,
+        };
+        Some(format!("{}:{}", row.first()?.as_ref()?, row.get(1)?.as_ref()?))
+    }
+
+    fn watch_holds(&self, clusters: Vec<String>) -> BoxStream<'static, pb::Hold> {
+        let message = |(ticket, hold): (u64, Hold)| pb::Hold {
+            cluster: hold.cluster.0,
+            recovery: hold.recovery,
+            expires_in_ms: hold.expires_in_ms,
+            ticket,
+        };
+        ReceiverStream::new(self.tools.proxies.subscribe(clusters)).map(message).boxed()
+    }
+
+    fn confirm_hold(&self, ticket: u64) {
+        self.tools.proxies.confirm(ticket);
+    }
+
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
         let said = self.observer.ask_all(&self.tools, cluster, READ).await;
         said.into_iter().map(|(server, facts)| (server, Arc::unwrap_or_clone(facts))).collect()
@@ -257,6 +284,7 @@ impl Backend for NodeBackend {
             members.insert(id, crate::raft::NodeInfo { node_addr: address.to_string(), ..info });
         }
         raft.init(members).await.map_err(init_failure)?;
+        self.await_feature_level().await;
         Ok(self.group().await)
     }
 
@@ -300,44 +328,8 @@ impl Backend for NodeBackend {
         }
     }
 
-    async fn change_group(&self, change: GroupChange, _by: &str) -> Result<String, Failure> {
-        let raft = &self.raft;
-        let identify = async |id: u64, address: &Address| {
-            let found = raft.identify(id, &address.to_string()).await.map_err(init_failure)?;
-            Ok::<_, Failure>(crate::raft::NodeInfo { node_addr: address.to_string(), ..found.info })
-        };
-        match change {
-            GroupChange::Add { id, address } => {
-                let info = identify(id, &address).await?;
-                raft.add_learner(id, info).await.map_err(change_failure)?;
-                Ok(format!(
-                    "node {id} at {address} follows as a learner; `quorate nodes make-voter {id}` lets it vote"
-                ))
-            }
-            GroupChange::MakeVoter { id } => {
-                raft.make_voter(id).await.map_err(change_failure)?;
-                Ok(format!("node {id} votes"))
-            }
-            GroupChange::Remove { id } => {
-                raft.remove(id).await.map_err(change_failure)?;
-                Ok(format!("node {id} is no member any more; its id is never used again"))
-            }
-            GroupChange::Replace { old, id, address } => {
-                let info = identify(id, &address).await?;
-                raft.replace(old, id, info).await.map_err(change_failure)?;
-                Ok(format!("node {id} at {address} votes in the place of node {old}"))
-            }
-            GroupChange::TransferLeader { to } => {
-                let voters = raft.membership().voters;
-                let target = to.or_else(|| voters.into_iter().find(|id| *id != raft.node_id()));
-                let target = target.ok_or_else(|| Failure::Group {
-                    trouble: GroupTrouble::Refused,
-                    why: "there is no other voter".into(),
-                })?;
-                raft.transfer_leader(target).await.map_err(change_failure)?;
-                Ok(format!("node {target} leads"))
-            }
-        }
+    async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure> {
+        self.change_group_audited(change, by).await
     }
 
     async fn backup(&self) -> Result<Backup, Failure> {
@@ -372,17 +364,6 @@ fn init_failure(error: InitError) -> Failure {
         InitError::Failed { .. } => GroupTrouble::Refused,
     };
     Failure::Group { trouble, why: error.to_string() }
-}
-
-fn change_failure(error: ChangeError) -> Failure {
-    match error {
-        ChangeError::NotLeader { leader } => Failure::NotLeader { leader },
-        ChangeError::NoQuorum => Failure::NoQuorum,
-        ChangeError::Unknown { what } => Failure::Unknown(what),
-        ChangeError::Unfinished { .. } => Failure::Unknown(error.to_string()),
-        ChangeError::Busy => Failure::Group { trouble: GroupTrouble::Busy, why: error.to_string() },
-        ChangeError::Refused { what } => Failure::Group { trouble: GroupTrouble::Refused, why: what },
-    }
 }
 
 fn not_submitted(error: SubmitError) -> Failure {

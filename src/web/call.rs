@@ -1,16 +1,17 @@
 //! `/api/v1/SERVICE/METHOD`: a method of the API, by GET where it only reads and by POST.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use axum::{
-    body::{Body, to_bytes},
+    body::{Body, HttpBody as _, to_bytes},
     extract::{Path, Query, State},
     http::{Extensions, HeaderValue, Method, Request, header, request::Parts},
     response::{IntoResponse, Response},
 };
+use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
-use tokio::time::timeout;
+use tokio::sync::oneshot;
 use tonic::{
     Status, Streaming,
     client::Grpc,
@@ -21,11 +22,8 @@ use tonic::{
     transport::server::{TcpConnectInfo, TlsConnectInfo},
 };
 
-use super::{Inside, json, refused::Refused};
+use super::{Inside, json, refused::Refused, site};
 use crate::api::{ANSWER_BYTES_MAX, NameNeeded, REQUEST_BYTES_MAX};
-
-/// Within this a body must have arrived.
-const ARRIVES_WITHIN: Duration = Duration::from_secs(10);
 
 /// Answers one.
 pub async fn answer(
@@ -42,19 +40,20 @@ pub async fn answer(
         )));
     }
     let (parts, body) = request.into_parts();
-    let input = match parts.method {
+    let answer = match parts.method {
         Method::GET | Method::HEAD if json::reads(&method) => {
-            json::read_query(method.input(), &pairs).map_err(Refused::invalid)?
+            refuse_body(&body)?;
+            let input = json::read_query(method.input(), &pairs).map_err(Refused::invalid)?;
+            unary(&inside.api, &method, input, &parts).await?
         }
         Method::POST if !pairs.is_empty() => {
             return Err(Refused::invalid(
                 "a POST takes its fields as JSON in its body, not from the address",
             ));
         }
-        Method::POST => json::read(method.input(), &whole(body).await?).map_err(Refused::invalid)?,
+        Method::POST => post(&inside.api, &method, body, &parts).await?,
         _ => return Err(not_allowed(&method)),
     };
-    let answer = unary(&inside.api, &method, input, &parts).await?;
     let json = HeaderValue::from_static("application/json");
     let fresh = HeaderValue::from_static("no-store");
     Ok(([(header::CONTENT_TYPE, json), (header::CACHE_CONTROL, fresh)], json::write(&answer)).into_response())
@@ -66,15 +65,41 @@ fn not_allowed(method: &MethodDescriptor) -> Refused {
     Refused::new(axum::http::StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", text)
 }
 
-async fn whole(body: Body) -> Result<Vec<u8>, Refused> {
-    let late = || {
-        let text = format!("the body did not arrive within {} s", ARRIVES_WITHIN.as_secs());
-        Refused::new(axum::http::StatusCode::REQUEST_TIMEOUT, "REQUEST_TOO_SLOW", text)
-    };
-    let body = timeout(ARRIVES_WITHIN, to_bytes(body, REQUEST_BYTES_MAX)).await.map_err(|_| late())?;
+/// Refuses a GET that has a body, whose fields would be ignored.
+pub fn refuse_body(body: &Body) -> Result<(), Refused> {
+    match body.size_hint().lower() {
+        0 => Ok(()),
+        _ => Err(Refused::invalid("a GET takes its fields from the address; send JSON by POST")),
+    }
+}
+
+/// Calls a method with the JSON in `body`. The body is read only when the API asks for the message, which is after the caller was
+/// authorized and the request was counted against the limits.
+async fn post(
+    api: &Routes,
+    method: &MethodDescriptor,
+    body: Body,
+    came: &Parts,
+) -> Result<DynamicMessage, Refused> {
+    let (report, mut bad_body) = oneshot::channel();
+    let descriptor = method.input();
+    let input = stream::once(async move {
+        let read = read_message(descriptor, body).await;
+        read.map_err(|refused| report.send(refused)).ok()
+    });
+    let request = from(came, input.filter_map(std::future::ready).boxed());
+    let (mut client, path) = client(api, &json::path(method)).await?;
+    match client.client_streaming(request, path, Dynamic(method.output())).await {
+        Ok(answer) => Ok(answer.into_inner()),
+        Err(status) => Err(bad_body.try_recv().unwrap_or_else(|_| status.into())),
+    }
+}
+
+async fn read_message(descriptor: MessageDescriptor, body: Body) -> Result<DynamicMessage, Refused> {
     let long =
         |_| Refused::invalid(format!("the body broke off, or is longer than {REQUEST_BYTES_MAX} bytes"));
-    Ok(body.map_err(long)?.into())
+    let bytes = to_bytes(body, REQUEST_BYTES_MAX).await.map_err(long)?;
+    json::read(descriptor, &bytes).map_err(Refused::invalid)
 }
 
 /// Asks the API as a gRPC client would, over the connection that the request came by.
@@ -133,6 +158,10 @@ fn from<T>(came: &Parts, input: T) -> tonic::Request<T> {
     let mut headers = came.headers.clone();
     for own in [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRANSFER_ENCODING, header::CONNECTION] {
         headers.remove(own);
+    }
+    // nginx adds no header of its own by default. Its account on this host must not be taken for the caller.
+    if site::is_rewritten(came) {
+        headers.entry(header::VIA).or_insert(HeaderValue::from_static("1.1 proxy"));
     }
     let mut extensions = Extensions::new();
     if let Some(info) = came.extensions.get::<TcpConnectInfo>() {

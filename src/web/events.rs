@@ -6,7 +6,7 @@ use std::{pin::Pin, sync::Arc};
 use axum::{
     body::Body,
     extract::{Query, State},
-    http::{HeaderValue, Request, header},
+    http::{HeaderName, HeaderValue, Request, header},
     response::{IntoResponse, Response},
 };
 use futures::{Stream, StreamExt as _, stream};
@@ -21,7 +21,8 @@ pub async fn watch(
     Query(pairs): Query<Vec<(String, String)>>,
     request: Request<Body>,
 ) -> Result<Response, Refused> {
-    let (parts, _) = request.into_parts();
+    let (parts, body) = request.into_parts();
+    call::refuse_body(&body)?;
     let method = json::method("Events", "WatchEvents").map_err(Refused::unknown)?;
     let asked = asked(&pairs, parts.headers.get("last-event-id"))?;
     let input = json::read_query(method.input(), &asked).map_err(Refused::invalid)?;
@@ -30,12 +31,18 @@ pub async fn watch(
     let Some(first) = batches.next().await.transpose()? else {
         return Err(Status::unavailable("this node is stopping").into());
     };
-    let texts = stream::once(async { Ok(first) }).chain(batches).map(|batch| batch.map(|batch| text(&batch)));
+    let permit = inside.connections.open_stream(&parts.extensions)?;
+    let texts = stream::once(async { Ok(first) }).chain(batches).map(move |batch| {
+        let _held_until_the_stream_ends = &permit;
+        batch.map(|batch| text(&batch))
+    });
     let texts: Pin<Box<dyn Stream<Item = Result<String, Status>> + Send>> = Box::pin(texts);
     let kind = HeaderValue::from_static("text/event-stream");
     let fresh = HeaderValue::from_static("no-store");
-    Ok(([(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, fresh)], Body::from_stream(texts))
-        .into_response())
+    // Without it nginx holds events back until its buffer is full.
+    let unbuffered = (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
+    let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, fresh), unbuffered];
+    Ok((headers, Body::from_stream(texts)).into_response())
 }
 
 /// The fields of `WatchEventsRequest`.

@@ -49,7 +49,9 @@ impl From<Status> for Refused {
             Some(info) => (info.reason, info.metadata.into_iter().collect()),
             None => (format!("{:?}", status.code()).to_uppercase(), BTreeMap::new()),
         };
-        Self { code: http_code(status.code()), reason, text: status.message().to_owned(), metadata }
+        let code =
+            if reason == "REQUEST_TOO_SLOW" { StatusCode::REQUEST_TIMEOUT } else { http_code(status.code()) };
+        Self { code, reason, text: status.message().to_owned(), metadata }
     }
 }
 

@@ -8,7 +8,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use axum::{
     extract::{Request, State},
-    http::{HeaderMap, HeaderName, Method, StatusCode, header},
+    http::{HeaderMap, HeaderName, Method, StatusCode, header, request::Parts},
     middleware::Next,
     response::{IntoResponse, Response},
 };
@@ -44,12 +44,19 @@ pub fn admit(
     if *method == Method::GET || *method == Method::HEAD {
         return Ok(());
     }
-    if let Some(origin) = text(header::ORIGIN)
-        && origin.split_once("://").map(|(_, site)| site) != text(header::HOST).or(called)
-    {
-        return Err(format!("a page of {origin} may not change anything here"));
+    let fetch_site = text(HeaderName::from_static("sec-fetch-site"));
+    if let Some(origin) = text(header::ORIGIN) {
+        let site = origin.split_once("://").map(|(_, site)| site);
+        // A reverse proxy may rewrite `Host`. Then the browser vouches for the origin (only on HTTPS and loopback), or the file does.
+        let is_listed = |site| names.iter().any(|name| name.eq_ignore_ascii_case(without_port(site)));
+        if site != host && fetch_site != Some("same-origin") && !site.is_some_and(is_listed) {
+            return Err(format!(
+                "a page of {origin} may not change anything here; if that is a proxy in front of this node, add its name to \
+                 `listen.http_names`"
+            ));
+        }
     }
-    if let Some(from @ ("cross-site" | "same-site")) = text(HeaderName::from_static("sec-fetch-site")) {
+    if let Some(from @ ("cross-site" | "same-site")) = fetch_site {
         return Err(format!("a page of another site ({from}) may not change anything here"));
     }
     let kind = text(header::CONTENT_TYPE).unwrap_or_default();
@@ -57,6 +64,13 @@ pub fn admit(
         true => Ok(()),
         false => Err("send `Content-Type: application/json`: a form of another site cannot".to_owned()),
     }
+}
+
+/// Returns whether a browser addressed another host than the request names, which shows that a reverse proxy passed it on.
+pub fn is_rewritten(request: &Parts) -> bool {
+    let text = |name| request.headers.get(name).and_then(|value| value.to_str().ok());
+    let host = text(header::HOST).or(request.uri.authority().map(|authority| authority.as_str()));
+    text(header::ORIGIN).is_some_and(|origin| origin.split_once("://").map(|(_, site)| site) != host)
 }
 
 fn without_port(host: &str) -> &str {

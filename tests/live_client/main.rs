@@ -8,6 +8,7 @@ mod live;
 #[path = "../cli_daemon/node.rs"]
 #[allow(dead_code)]
 mod node;
+mod take_over;
 
 use std::{
     net::TcpListener,
@@ -201,6 +202,10 @@ mod mysql {
 }
 
 mod mariadb {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_take_over_fails_until_the_marker_is_replaced() {
+        super::take_over::fails_until_the_marker_is_replaced(super::Flavor::MariaDb).await;
+    }
     #[tokio::test(flavor = "multi_thread")]
     async fn the_command_line_steers_a_real_topology() {
         super::the_command_line(super::Flavor::MariaDb).await;

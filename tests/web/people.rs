@@ -38,7 +38,8 @@ async fn asked(http: SocketAddr, path: &str, headers: &[&str], body: &str) -> (u
 async fn each_has_what_the_file_says_at_http_and_grpc() {
     let folder = tempfile::tempdir().unwrap();
     let users = folder.path().join("users");
-    fs::write(&users, format!("anna:{SECRET}\nbert:{SECRET}\n")).unwrap();
+    // Some editors put a byte-order mark first.
+    fs::write(&users, format!("\u{feff}anna:{SECRET}\nbert:{SECRET}\n")).unwrap();
     let rules = Rules {
         admins: list(&["anna"]),
         viewers: list(&["*"]),

@@ -178,7 +178,16 @@ impl NodeBackend {
                  (`inventory_interval_ms`): until then two groups would recover this cluster, so stop its nodes if they run"
                     .to_owned()
             }));
-            warnings.extend(self.take_over(&cluster, found.claims, &wish.by).await.err());
+            let has_other_owner = !found.claims.is_empty();
+            match self.take_over(&cluster, found.claims, &wish.by).await {
+                Err(why) if has_other_owner => {
+                    let name = current.as_ref().map_or(cluster.0.as_str(), |current| current.name());
+                    return Err(Failure::Incomplete(format!(
+                        "cluster {name} is on record with automatic recoveries off, but it was not taken over: {why}"
+                    )));
+                }
+                outcome => warnings.extend(outcome.err()),
+            }
             let off = |s: &State| {
                 s.clusters.get(&cluster).filter(|c| !c.recoveries.enabled).map(|c| c.name().to_owned())
             };

@@ -1,0 +1,50 @@
+//! Keeps a part of a port's connections free of event streams. A stream holds its connection for as long as its client likes, and
+//! load balancers take a database out of service when their health checks cannot connect.
+
+use std::sync::atomic::Ordering;
+
+use tonic::{Status, codegen::http::Extensions};
+
+use super::{Guests, remote};
+use crate::api::limit::overloaded;
+
+/// One in this many connections is kept for other requests.
+const RESERVED_ONE_IN: usize = 4;
+
+/// An open event stream. Dropping it ends its claim on the connection.
+pub struct StreamPermit {
+    connections: Guests,
+    connection: u64,
+}
+
+impl Guests {
+    /// Registers an event stream on the connection of a request, or refuses it with `OVERLOADED`. A client may keep the connection
+    /// of a refused stream open, so that connection is closed as soon as a new one needs the room.
+    pub fn open_stream(&self, request: &Extensions) -> Result<Option<StreamPermit>, Status> {
+        let mut table = self.inside();
+        let Some(connection) = remote(request).and_then(|from| table.guests.get(&from).cloned()) else {
+            return Ok(None);
+        };
+        let max = self.0.most - self.0.most / RESERVED_ONE_IN;
+        if table.streams.len() >= max && !table.streams.contains_key(&connection.number) {
+            connection.stream_refused.store(true, Ordering::Relaxed);
+            connection.called.store(false, Ordering::Relaxed);
+            table.strangers.insert(connection.number, connection);
+            return Err(overloaded(max, "connections with event streams", "on this port"));
+        }
+        *table.streams.entry(connection.number).or_default() += 1;
+        Ok(Some(StreamPermit { connections: self.clone(), connection: connection.number }))
+    }
+}
+
+impl Drop for StreamPermit {
+    fn drop(&mut self) {
+        let mut table = self.connections.inside();
+        if let Some(count) = table.streams.get_mut(&self.connection) {
+            *count -= 1;
+            if *count == 0 {
+                table.streams.remove(&self.connection);
+            }
+        }
+    }
+}

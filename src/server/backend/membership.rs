@@ -1,0 +1,126 @@
+//! Changes of the group of nodes, and their entries in the audit trail.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::{NodeBackend, init_failure};
+use crate::{
+    api::backend::{Failure, GroupChange, GroupTrouble},
+    core::replicated::{Change, EventKind, state::FIRST_FEATURE_LEVEL},
+    model::address::Address,
+    raft::ChangeError,
+};
+
+/// How long a change of the group waits for its audit entry. The change may be what the group needs in order to commit again.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long `nodes init` waits for the first leader to raise the feature level.
+const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl NodeBackend {
+    /// Waits until a new group has agreed on its feature level. Until then it refuses most commands as too new for its voters.
+    pub(super) async fn await_feature_level(&self) {
+        let mut applied = self.raft.applied();
+        let raised = async {
+            while self.raft.read(|state| state.feature_level == FIRST_FEATURE_LEVEL)
+                && applied.changed().await.is_ok()
+            {}
+        };
+        if timeout(FEATURE_LEVEL_TIMEOUT, raised).await.is_err() {
+            tracing::warn!(
+                "the new group has not agreed on a feature level yet; check that all of its nodes run"
+            );
+        }
+    }
+
+    /// Records the request, makes the change, and records a failure. The request is recorded first because a leader that hands over
+    /// or removes itself cannot commit afterwards.
+    pub(super) async fn change_group_audited(
+        &self,
+        change: GroupChange,
+        by: &str,
+    ) -> Result<String, Failure> {
+        let action = describe(&change);
+        self.audit_group_change(format!("requested to {action}"), by).await;
+        let outcome = self.apply_group_change(change).await;
+        match &outcome {
+            Ok(result) => tracing::info!(by, result, "the group of nodes was changed"),
+            // The entry node sends the request to the next leader.
+            Err(Failure::NotLeader { .. } | Failure::NoQuorum) => {}
+            Err(why) => {
+                self.audit_group_change(format!("the request to {action} did not succeed: {why}"), by).await
+            }
+        }
+        outcome
+    }
+
+    async fn audit_group_change(&self, text: String, by: &str) {
+        tracing::info!(by, "group of nodes: {text}");
+        let note = Change::Note { kind: EventKind::Group, cluster: None, server: None, text };
+        if !matches!(timeout(AUDIT_TIMEOUT, self.tools.group.submit(note, by, None)).await, Ok(Ok(_))) {
+            tracing::warn!(by, "a change of the group of nodes could not be recorded in the audit trail");
+        }
+    }
+
+    async fn apply_group_change(&self, change: GroupChange) -> Result<String, Failure> {
+        let raft = &self.raft;
+        let identify = async |id: u64, address: &Address| {
+            let found = raft.identify(id, &address.to_string()).await.map_err(init_failure)?;
+            Ok::<_, Failure>(crate::raft::NodeInfo { node_addr: address.to_string(), ..found.info })
+        };
+        match change {
+            GroupChange::Add { id, address } => {
+                let info = identify(id, &address).await?;
+                raft.add_learner(id, info).await.map_err(change_failure)?;
+                Ok(format!(
+                    "node {id} at {address} follows as a learner; `quorate nodes make-voter {id}` lets it vote"
+                ))
+            }
+            GroupChange::MakeVoter { id } => {
+                raft.make_voter(id).await.map_err(change_failure)?;
+                Ok(format!("node {id} votes"))
+            }
+            GroupChange::Remove { id } => {
+                raft.remove(id).await.map_err(change_failure)?;
+                Ok(format!("node {id} is no member any more; its id is never used again"))
+            }
+            GroupChange::Replace { old, id, address } => {
+                let info = identify(id, &address).await?;
+                raft.replace(old, id, info).await.map_err(change_failure)?;
+                Ok(format!("node {id} at {address} votes in the place of node {old}"))
+            }
+            GroupChange::TransferLeader { to } => {
+                let voters = raft.membership().voters;
+                let target = to.or_else(|| voters.into_iter().find(|id| *id != raft.node_id()));
+                let target = target.ok_or_else(|| Failure::Group {
+                    trouble: GroupTrouble::Refused,
+                    why: "there is no other voter".into(),
+                })?;
+                raft.transfer_leader(target).await.map_err(change_failure)?;
+                Ok(format!("node {target} leads"))
+            }
+        }
+    }
+}
+
+fn describe(change: &GroupChange) -> String {
+    match change {
+        GroupChange::Add { id, address } => format!("add node {id} at {address} as a learner"),
+        GroupChange::MakeVoter { id } => format!("make node {id} a voter"),
+        GroupChange::Remove { id } => format!("remove node {id}"),
+        GroupChange::Replace { old, id, address } => format!("replace node {old} by node {id} at {address}"),
+        GroupChange::TransferLeader { to: Some(to) } => format!("transfer the leadership to node {to}"),
+        GroupChange::TransferLeader { to: None } => "transfer the leadership to another voter".to_owned(),
+    }
+}
+
+fn change_failure(error: ChangeError) -> Failure {
+    match error {
+        ChangeError::NotLeader { leader } => Failure::NotLeader { leader },
+        ChangeError::NoQuorum => Failure::NoQuorum,
+        ChangeError::Unknown { what } => Failure::Unknown(what),
+        ChangeError::Unfinished { .. } => Failure::Unknown(error.to_string()),
+        ChangeError::Busy => Failure::Group { trouble: GroupTrouble::Busy, why: error.to_string() },
+        ChangeError::Refused { what } => Failure::Group { trouble: GroupTrouble::Refused, why: what },
+    }
+}
