@@ -16,18 +16,15 @@ use std::{
     process::ExitCode,
 };
 
-use clap::Parser;
+use clap::{CommandFactory as _, FromArgMatches as _};
 
-use self::{
-    args::Color,
-    show::{
-        fit::fit,
-        paint::{Paint, harmless},
-    },
+use self::show::{
+    fit::fit,
+    paint::{Paint, harmless},
 };
 pub use self::{
-    args::{Cli, Connect, NodesVerb, ProxyArgs, Verb},
-    connect::ways,
+    args::{Cli, Color, Connect, NodesVerb, ProxyArgs, Verb},
+    connect::{login, ways},
     error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE, EXIT_USAGE},
 };
 
@@ -96,7 +93,7 @@ fn write_out(text: &str) -> Result<(), CliError> {
 
 /// Reads the command line; exits with 2 and an error, as JSON with `--json`, when it makes no sense.
 pub fn parse() -> Cli {
-    Cli::try_parse().unwrap_or_else(|error| {
+    try_parse().unwrap_or_else(|error| {
         // Help and version come this way, too. Whatever could not be read, this word was meant.
         if error.use_stderr() && std::env::args_os().skip(1).any(|word| word == "--json") {
             let text = error.render().to_string();
@@ -106,6 +103,15 @@ pub fn parse() -> Cli {
         }
         error.exit()
     })
+}
+
+fn try_parse() -> Result<Cli, clap::Error> {
+    let mut command = Cli::command();
+    let matches = command.try_get_matches_from_mut(std::env::args_os())?;
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    args::check_applicable(&cli, &matches)
+        .map_err(|why| command.error(clap::error::ErrorKind::ArgumentConflict, why))?;
+    Ok(cli)
 }
 
 /// Runs a client command and prints what came of it.

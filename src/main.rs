@@ -4,7 +4,7 @@
 use std::{future::Future, io::IsTerminal, path::Path, process::ExitCode};
 
 use quorate::{
-    cli::{self, CliError, Connect, NodesVerb, ProxyArgs, Verb},
+    cli::{self, CliError, Color, Connect, NodesVerb, ProxyArgs, Verb},
     config::Config,
     mistake, proxy,
     server::{self, journal::Journal, rescue::Rescued},
@@ -27,8 +27,9 @@ fn main() -> ExitCode {
     let Some(cli) = cli else { return runtime.block_on(cli::orchestrator::run(arguments)) };
     let done = runtime.block_on(async {
         match &cli.verb {
-            Verb::Serve { config, check, observe_only } => serve(config, *check, *observe_only).await,
-            Verb::Proxy(args) => proxy(args.clone(), &cli.connect).await,
+            Verb::Serve { config, check: true, .. } => check(config, json),
+            Verb::Serve { config, observe_only, .. } => serve(config, *observe_only, cli.color).await,
+            Verb::Proxy(args) => proxy(args.clone(), &cli.connect, cli.color).await,
             Verb::Nodes(NodesVerb::Restore { config, backup }) => {
                 let config = load(config)?;
                 rescue(server::rescue::restore(&config, backup), json).await
@@ -48,28 +49,36 @@ fn load(file: &Path) -> Result<Config, CliError> {
     Config::load(file).map_err(|error| CliError::local(chain(&error.into())))
 }
 
-async fn serve(file: &Path, check: bool, observe_only: bool) -> Result<(), CliError> {
+fn check(file: &Path, json: bool) -> Result<(), CliError> {
     let config = load(file)?;
-    if check {
-        config.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let warnings = [config.warnings(), config.access_warnings()].concat();
+    if json {
+        println!("{}", serde_json::json!({"file": file.display().to_string(), "warnings": warnings}));
+    } else {
+        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         println!("{} is fine", file.display());
-        return Ok(());
     }
+    Ok(())
+}
+
+async fn serve(file: &Path, observe_only: bool, color: Color) -> Result<(), CliError> {
+    let config = load(file)?;
     let mistake = mistake::chosen().map_err(|unknown| CliError::local(unknown.to_string()))?;
     let journal = journal()?;
-    start_log(journal.clone());
+    start_log(journal.clone(), color);
     if let Some(mistake) = mistake {
         tracing::warn!(?mistake, "this node makes a mistake on purpose");
     }
+    config.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     let ended = server::run(config, observe_only).await;
     journal.finish();
     ended.map_err(|error| CliError::local(chain(&error)))
 }
 
-async fn proxy(args: ProxyArgs, nodes: &Connect) -> Result<(), CliError> {
+async fn proxy(args: ProxyArgs, nodes: &Connect, color: Color) -> Result<(), CliError> {
     let ProxyArgs { listen, config, hold, held_max, threads, http } = args;
     let journal = journal()?;
-    start_log(journal.clone());
+    start_log(journal.clone(), color);
     let options = proxy::Options { listen, config, hold: hold.0, held_max, threads, http };
     let ended = proxy::run(options, || cli::ways(nodes).map_err(|error| anyhow::anyhow!(error.text))).await;
     journal.finish();
@@ -105,12 +114,16 @@ async fn rescue(work: impl Future<Output = anyhow::Result<Rescued>>, json: bool)
     Ok(())
 }
 
-fn start_log(journal: Journal) {
+fn start_log(journal: Journal, color: Color) {
     // h2 warns of every frame that makes no sense: whoever reaches a port could fill the disk. openraft warns of each heartbeat to a
     // node that is down; `raft::peers` says so once.
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=error,h2=error"));
-    let colour = std::io::stderr().is_terminal();
+    let colour = match color {
+        Color::Auto => std::io::stderr().is_terminal(),
+        Color::Always => true,
+        Color::Never => false,
+    };
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(colour)

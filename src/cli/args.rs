@@ -1,5 +1,6 @@
 //! What can be typed. The text of `--help` is written here.
 
+mod applicable;
 mod arrange;
 mod groups;
 mod import;
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Parser, Subcommand};
 
+pub(super) use self::applicable::check_applicable;
 pub use self::{
     arrange::{ArrangeVerb, Switch, Threads, Way, WorkArgs},
     groups::{NodesVerb, PolicyVerb},

@@ -40,6 +40,7 @@ pub struct Session {
     pub by: String,
     /// Id of the change that is made, if one is.
     pub request_id: String,
+    has_given_request_id: bool,
     /// Name and password, as HTTP carries them.
     login: Option<MetadataValue<Ascii>>,
 }
@@ -48,7 +49,7 @@ impl Session {
     /// Prepares the ways; nothing is dialled yet.
     pub fn new(connect: &Connect) -> Result<Self, CliError> {
         let tls = tls_of(connect)?;
-        let login = login_of(connect)?;
+        let login = login(connect)?;
         let mut ways = Vec::new();
         // So that a node that hangs leaves time for all the others.
         let share = connect.timeout.0 / u32::try_from(connect.endpoints.len() + 1).unwrap_or(u32::MAX);
@@ -65,6 +66,7 @@ impl Session {
             stale: connect.stale,
             by: connect.by.clone().unwrap_or_else(whoami),
             request_id: connect.request_id.clone().unwrap_or_else(|| uuid::Uuid::new_v4().to_string()),
+            has_given_request_id: connect.request_id.is_some(),
             login,
         })
     }
@@ -104,20 +106,8 @@ impl Session {
         I: Asked,
         F: Future<Output = Result<Response<O>, Status>>,
     {
-        self.ask_for(self.timeout, input, call).await
-    }
-
-    /// The same with a bound of its own, for all nodes together.
-    pub async fn ask_for<I, O, F>(
-        &mut self,
-        bound: Duration,
-        input: I,
-        call: impl Fn(Channel, Request<I>) -> F,
-    ) -> Result<O, CliError>
-    where
-        I: Asked,
-        F: Future<Output = Result<Response<O>, Status>>,
-    {
+        self.check_flags(I::FATE)?;
+        let bound = self.timeout;
         let (mut unreachable, mut late) = (Vec::new(), Vec::new());
         let mut leaderless: Option<CliError> = None;
         let until = Instant::now() + bound;
@@ -165,6 +155,19 @@ impl Session {
             true => none_reachable(&unreachable),
             false => too_late(&late, bound),
         }))
+    }
+
+    /// Refuses the flags that a request of this kind cannot honour.
+    fn check_flags(&self, fate: Fate) -> Result<(), CliError> {
+        if self.stale && fate != Fate::Reads {
+            return Err(CliError::usage("--stale is for reads; this command needs the leader"));
+        }
+        if self.has_given_request_id && fate == Fate::ChangesAgain {
+            return Err(CliError::usage(
+                "--request-id cannot make this command safe to repeat; look at `quorate nodes status` before you repeat it",
+            ));
+        }
+        Ok(())
     }
 
     /// Turns a stream's end into an error, or `None` when another way may do.
@@ -226,6 +229,9 @@ fn way(text: &str, tls: Option<&ClientTlsConfig>, share: Duration) -> Result<Cha
     if text.starts_with("https://") && tls.is_none() {
         return Err(bad("https needs --tls-ca".into()));
     }
+    if text.starts_with("http://") && tls.is_some() {
+        return Err(bad("http:// contradicts --tls-ca; write https:// or no scheme".into()));
+    }
     let scheme = if tls.is_some() { "https" } else { "http" };
     let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
         .map_err(|e| bad(e.to_string()))?
@@ -259,11 +265,13 @@ fn tls_of(connect: &Connect) -> Result<Option<ClientTlsConfig>, CliError> {
     Ok(Some(config))
 }
 
-/// A password goes to this host, or over TLS.
-fn login_of(connect: &Connect) -> Result<Option<MetadataValue<Ascii>>, CliError> {
+/// Returns the `authorization` header for `--login-file`. A password goes to this host, or over TLS.
+pub fn login(connect: &Connect) -> Result<Option<MetadataValue<Ascii>>, CliError> {
     let Some(file) = &connect.login_file else { return Ok(None) };
-    let read = std::fs::read_to_string(file)
-        .map_err(|e| CliError::usage(format!("{} cannot be read: {e}", file.display())))?;
+    let read =
+        pem::read(file).map_err(|e| CliError::usage(format!("{} cannot be read: {e}", file.display())))?;
+    let read =
+        String::from_utf8(read).map_err(|_| CliError::usage(format!("{} is not UTF-8", file.display())))?;
     let line = read.lines().next().unwrap_or_default().trim();
     if !line.contains(':') {
         return Err(CliError::usage(format!("{}: its first line must be NAME:PASSWORD", file.display())));

@@ -1,6 +1,6 @@
 //! Rules between the values of a node's file, checked before any socket or directory is opened.
 
-use super::{Config, ConfigError, Place, ServerTls, outlets};
+use super::{Config, ConfigError, Place, ServerTls, WithoutLeader, outlets};
 use crate::model::{address::Address, replication_tls::ReplicationTls};
 
 type Checked = Result<(), ConfigError>;
@@ -18,8 +18,73 @@ pub fn check(config: &Config, place: &Place<'_>) -> Checked {
     check_replication(config, place)?;
     check_limits(config, place)?;
     check_rights(config, place)?;
+    check_rights_can_match(config, place)?;
     check_commands(config, place)?;
     outlets::check(config, place)
+}
+
+impl Config {
+    /// Returns warnings about who may use the node: missing roles, and keys of an HTTP port that is not opened.
+    pub fn access_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.rights.admins.is_empty() {
+            let clients = match self.tls.client() {
+                Some(_) => "every certificate from `tls.client_ca`, including those of servers and proxies,",
+                None => "every client that reaches `listen.client`",
+            };
+            warnings.push(format!("no roles are set, so {clients} is an admin: set `rights.admins`"));
+        }
+        let listen = &self.listen;
+        for (key, is_set) in [
+            ("http_without_leader", listen.http_without_leader != WithoutLeader::default()),
+            ("http_changes_by_get", !listen.http_changes_by_get),
+        ] {
+            if is_set && listen.http.is_none() {
+                warnings.push(format!("`listen.{key}` has no effect, because `listen.http` is not set"));
+            }
+        }
+        warnings
+    }
+}
+
+/// Refuses the entries of `[rights]` that could never match.
+fn check_rights_can_match(config: &Config, place: &Place<'_>) -> Checked {
+    let rights = &config.rights;
+    let roles = [("admins", &rights.admins), ("operators", &rights.operators), ("viewers", &rights.viewers)];
+    for (key, names) in
+        roles.into_iter().chain(rights.operators_of.values().map(|names| ("operators_of", names)))
+    {
+        // `*.example` is kept: it is the name of a wildcard certificate.
+        let is_pattern = |name: &&String| *name != "*" && name.trim_start_matches("*.").contains('*');
+        if let Some(name) = names.iter().find(is_pattern) {
+            let what =
+                format!("has {name:?}; names are matched exactly, and only \"*\" alone stands for everybody");
+            return Err(place.wrong(&format!("rights.{key}"), what));
+        }
+    }
+    let has_inner_star = |pattern: &&String| pattern.strip_suffix('*').unwrap_or(pattern).contains('*');
+    if let Some(pattern) = rights.operators_of.keys().find(has_inner_star) {
+        let what = format!("has the pattern {pattern:?}; `*` is only allowed at the end");
+        return Err(place.wrong("rights.operators_of", what));
+    }
+    for proxy in &rights.proxies {
+        let what = match proxy.parse::<std::net::IpAddr>().map(|ip| ip.to_canonical().to_string()) {
+            Ok(canonical) if canonical != *proxy => {
+                format!("has {proxy:?}; write that address as {canonical:?}")
+            }
+            Err(_) if proxy.contains(['/', ':']) => {
+                format!("has {proxy:?}; list single IP addresses without ports, or names of certificates")
+            }
+            _ => continue,
+        };
+        return Err(place.wrong("rights.proxies", what));
+    }
+    let is_header =
+        |name: &String| !name.is_empty() && name.chars().all(|c| c.is_ascii_graphic() && c != ':');
+    match rights.proxy_header.as_ref().is_none_or(is_header) {
+        true => Ok(()),
+        false => Err(place.wrong("rights.proxy_header", "is not the name of an HTTP header")),
+    }
 }
 
 fn check_rights(config: &Config, place: &Place<'_>) -> Checked {
@@ -102,6 +167,12 @@ fn check_listen(config: &Config, place: &Place<'_>) -> Checked {
     }
     if listen.http.is_none() && !listen.http_names.is_empty() {
         return Err(place.wrong("listen.http_names", "is given, but `listen.http` is not"));
+    }
+    let has_more_than_host =
+        |name: &&String| name.contains(['/', '*']) || name.contains(':') && !name.ends_with(']');
+    if let Some(name) = listen.http_names.iter().find(has_more_than_host) {
+        let what = format!("has {name:?}; write a host name without scheme, port or wildcard");
+        return Err(place.wrong("listen.http_names", what));
     }
     for (key, at, advertised) in
         [("node", &listen.node, &listen.advertise_node), ("client", &listen.client, &listen.advertise_client)]

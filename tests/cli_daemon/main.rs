@@ -5,6 +5,7 @@
 mod bad_input;
 mod certificates;
 mod disk_full;
+mod flags;
 mod hangs;
 mod manager;
 mod node;
@@ -13,6 +14,8 @@ mod rescue;
 mod starts;
 mod tls;
 mod wan;
+
+use std::os::unix::fs::PermissionsExt as _;
 
 use node::{Group, until};
 use quorate::core::replicated::state::FEATURE_LEVEL;
@@ -27,6 +30,11 @@ fn a_group_is_made_once_and_any_node_answers() {
     assert!(status.out.contains("belongs to no group yet"), "{} {}", status.out, status.err);
 
     let made = group.init();
+    assert_eq!(
+        group.json(1, &["nodes", "status"])["feature_level"],
+        FEATURE_LEVEL,
+        "as soon as `init` returns"
+    );
     assert_eq!((made["group"].as_str(), made["nodes"].as_array().unwrap().len()), (Some("demo"), 3));
     group.wait_for_leader();
     let again = group.at(2, &group.init_words());
@@ -46,6 +54,13 @@ fn a_group_is_made_once_and_any_node_answers() {
         let other = n % 3 + 1;
         let read = group.json(other, &["policy", "get"]);
         assert_eq!(read["settings"]["lag_s"].to_string(), lag, "set at {n}, read at {other}");
+    }
+    for n in 1..=3 {
+        let file = group.folder.path().join(format!("backup{n}"));
+        until("a backup is taken through any node", || {
+            group.at(n, &["nodes", "backup", file.to_str().unwrap()]).code == 0
+        });
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
     let one = group.json(1, &["policy", "get", "lag_s"]);
     assert_eq!(one["settings"], serde_json::json!({"lag_s": 13}));
@@ -105,6 +120,18 @@ fn the_office_is_handed_over_and_members_come_and_go() {
     assert_eq!(unknown.code, 1, "{}", unknown.err);
     let absent = group.at(2, &["nodes", "add", "9=127.0.0.1:1"]);
     assert!(absent.err.contains("start it") && !absent.err.contains("is made"), "{}", absent.err);
+    let events = group.json_lines(2, &["events", "--kind", "group"]);
+    for action in [
+        "transfer the leadership",
+        "add node 4",
+        "make node 4 a voter",
+        "remove node 1",
+        "node 9 did not succeed",
+    ] {
+        let is_audited =
+            events.iter().any(|e| e["by"] == "anna" && e["text"].as_str().unwrap().contains(action));
+        assert!(is_audited, "{action}: {events:?}");
+    }
 
     // The removed node still runs, and knows no better than to ask the leader.
     let asked = group.at(1, &["clusters", "--json"]);

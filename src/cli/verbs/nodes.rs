@@ -1,6 +1,6 @@
 //! The group of nodes.
 
-use std::{fs, io::Write, path::Path, time::Duration};
+use std::{fs, io::Write, os::unix::fs::OpenOptionsExt as _, path::Path};
 
 use serde_json::json;
 use tonic::transport::Channel;
@@ -17,8 +17,8 @@ use crate::{
     proto::v1::{self as pb, nodes_client::NodesClient},
 };
 
-/// A new group dials all its nodes.
-const INIT_MAX: Duration = Duration::from_secs(60);
+/// Only the owner may read a backup.
+const BACKUP_MODE: u32 = 0o600;
 
 fn nodes(channel: Channel) -> NodesClient<Channel> {
     NodesClient::new(channel)
@@ -70,9 +70,7 @@ fn numbered(text: &str) -> Result<pb::NodeAddress, CliError> {
 async fn init(session: &mut Session, out: &Printer, texts: &[String]) -> Result<(), CliError> {
     let named = texts.iter().map(|text| numbered(text)).collect::<Result<_, _>>()?;
     let request = pb::InitRequest { nodes: named };
-    let made = session
-        .ask_for(INIT_MAX, request, |channel, request| async move { nodes(channel).init(request).await })
-        .await?;
+    let made = ask!(session, nodes, init, request)?;
     let list: Vec<_> = made.nodes.iter().map(|n| json!({"id": n.id, "address": n.address})).collect();
     out.print(|| json!({"group": made.group, "nodes": list}), |_| show::group::initialised(&made))
 }
@@ -110,7 +108,10 @@ async fn backup(session: &mut Session, out: &Printer, file: &Path) -> Result<(),
     let folder = file.parent().filter(|f| !f.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let name = file.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
     let partial = folder.join(format!(".{name}.partial"));
-    let mut to = fs::File::create(&partial).map_err(|e| fail("cannot be created", e))?;
+    // A file left by an interrupted backup would keep its own mode.
+    let _usually_absent = fs::remove_file(&partial);
+    let created = fs::File::options().write(true).create_new(true).mode(BACKUP_MODE).open(&partial);
+    let mut to = created.map_err(|e| fail("cannot be created", e))?;
     let (mut bytes, mut index) = (0u64, 0u64);
     loop {
         let part = match parts.message().await {

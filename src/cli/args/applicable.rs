@@ -1,0 +1,58 @@
+//! Refuses the flags that clap accepts but that the chosen command would ignore.
+
+use clap::{ArgMatches, parser::ValueSource};
+
+use super::{ArrangeVerb, Cli, NodesVerb, Switch, Verb};
+
+/// The ids and spellings of the flags that say how to reach a running node.
+const CONNECTION_FLAGS: [(&str, &str); 10] = [
+    ("endpoints", "--endpoint"),
+    ("tls_ca", "--tls-ca"),
+    ("tls_cert", "--tls-cert"),
+    ("tls_key", "--tls-key"),
+    ("tls_name", "--tls-name"),
+    ("login_file", "--login-file"),
+    ("timeout", "--timeout"),
+    ("stale", "--stale"),
+    ("by", "--by"),
+    ("request_id", "--request-id"),
+];
+
+/// Returns an error that names a flag which was typed and would have no effect. Environment variables are shared by all commands,
+/// so they are not checked.
+pub fn check_applicable(cli: &Cli, matches: &ArgMatches) -> Result<(), String> {
+    let mut command = matches;
+    while let Some((_, subcommand)) = command.subcommand() {
+        command = subcommand;
+    }
+    let is_typed = |id: &str| command.value_source(id) == Some(ValueSource::CommandLine);
+    let why = match &cli.verb {
+        Verb::Serve { .. } | Verb::Nodes(NodesVerb::Restore { .. } | NodesVerb::Rebuild { .. }) => {
+            let Some((_, flag)) = CONNECTION_FLAGS.into_iter().find(|(id, _)| is_typed(id)) else {
+                return Ok(());
+            };
+            return Err(format!(
+                "{flag} is for commands that connect to a node; this command takes its settings from --config"
+            ));
+        }
+        Verb::Proxy(_) => {
+            let flags =
+                [("json", "--json"), ("stale", "--stale"), ("by", "--by"), ("request_id", "--request-id")];
+            let Some((_, flag)) = flags.into_iter().find(|(id, _)| is_typed(id)) else { return Ok(()) };
+            return Err(format!("{flag} cannot be used with `proxy`"));
+        }
+        Verb::Nodes(NodesVerb::Backup { .. }) if cli.connect.stale => {
+            "--stale cannot be used for a backup, which is always taken from the leader"
+        }
+        Verb::Completions { .. } if cli.json => "--json cannot be used with `completions`",
+        Verb::Topology { plain: true, .. } if cli.json => "--json cannot be used with --plain",
+        Verb::Events(events) if events.follow && events.from.is_some() && is_typed("limit") => {
+            "--limit cannot be used with both --follow and --from: every event from that index on is shown"
+        }
+        Verb::Arrange(ArrangeVerb::SemiSync { switch: Switch::Off, .. }) if is_typed("acks") => {
+            "--acks cannot be used with `semi-sync off`"
+        }
+        _ => return Ok(()),
+    };
+    Err(why.to_owned())
+}
