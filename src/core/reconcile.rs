@@ -6,6 +6,7 @@
 //! intents out and reports every outcome back. The failover path does not pass through here.
 
 mod ackers_record;
+mod aliases;
 mod context;
 mod group;
 mod housekeeping;

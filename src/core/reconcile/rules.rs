@@ -1,7 +1,7 @@
 //! The table of rules. Each has a function that finds where it applies, and the pacing of its attempts.
 
 use super::{
-    ackers_record,
+    ackers_record, aliases,
     context::{Context, FRESH_MS, GroupContext},
     group, housekeeping,
     intent::{Response, Task},
@@ -209,6 +209,23 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     .then(members::adopt),
     Rule::always(Pacing::record("ask servers for their datacenter"), members::datacenters)
         .then(members::record_datacenters),
+    Rule::always(
+        Pacing {
+            report: Report::Alert,
+            ..Pacing::record("give the cluster an alias").backoff(2_000, 60_000)
+        },
+        aliases::unnamed_cluster,
+    )
+    .then(aliases::name_cluster),
+    Rule::always(
+        Pacing {
+            at_once: 4,
+            report: Report::Warning,
+            ..Pacing::record("ask a server for its alias").backoff(2_000, 60_000)
+        },
+        aliases::servers,
+    )
+    .then(aliases::tag_server),
     // Housekeeping on the servers.
     Rule::always(Pacing::record("kill the sessions of earlier leaders").once(), housekeeping::stale_sessions),
     Rule::always(Pacing::record("enable the scheduled events"), housekeeping::events)

@@ -1,5 +1,6 @@
 //! Table tests of the rules. Each case changes a healthy cluster, and says what one rule must then do.
 
+mod aliases;
 mod pacing;
 mod records;
 mod repairs;
@@ -17,7 +18,7 @@ type Table = (&'static str, &'static [Case]);
 const NOTHING: &str = "no task";
 
 fn tables() -> impl Iterator<Item = &'static Table> {
-    [semi_sync::TABLES, repairs::TABLES, records::TABLES].into_iter().flatten()
+    [semi_sync::TABLES, repairs::TABLES, records::TABLES, aliases::TABLES].into_iter().flatten()
 }
 
 #[test]
