@@ -3,6 +3,7 @@
 
 mod api;
 pub mod config;
+mod hooks;
 mod keys;
 mod sqlite;
 mod tables;
@@ -39,6 +40,8 @@ pub struct State {
     pub tags: Vec<(String, String, String)>,
     /// Servers by pool.
     pub pools: BTreeMap<String, Vec<String>>,
+    /// What could not be read and is therefore left out.
+    pub warnings: Vec<String>,
 }
 
 /// One cluster.

@@ -15,6 +15,7 @@ mod disks;
 mod frozen;
 mod group;
 mod identity;
+mod imported;
 mod islands;
 mod left_behind;
 mod maintenance;
@@ -86,6 +87,7 @@ const FILES: &[&[Scenario]] = &[
     proxies::ALL,
     published::ALL,
     sinks::ALL,
+    imported::ALL,
     moving::ALL,
     beside_sql::ALL,
     side_by_side::ALL,

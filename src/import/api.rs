@@ -51,7 +51,16 @@ pub async fn read(url: &str) -> Result<State, String> {
         state.clusters.entry(text(&instance, "ClusterName")).or_default().servers.push(address);
     }
     for name in state.clusters.keys() {
-        let pools = node.get(&format!("cluster-pool-instances/{name}")).await?;
+        let pools = match node.get(&format!("cluster-pool-instances/{name}")).await {
+            Ok(pools) => pools,
+            // orchestrator treats reading the pools as a change, so it refuses when it is read-only or the user is.
+            Err(why) if why.contains("Unauthorized") => {
+                let warning = "pools are left out: a read-only orchestrator does not show them; --sqlite and --mysql read them";
+                state.warnings.push(warning.to_owned());
+                break;
+            }
+            Err(why) => return Err(why),
+        };
         for (pool, members) in pools["Details"].as_object().into_iter().flatten() {
             let members = members.as_array().into_iter().flatten().filter_map(key);
             state.pools.entry(pool.clone()).or_default().extend(members);
@@ -110,6 +119,30 @@ fn key(key: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_read_only_orchestrator_is_read_without_its_pools() {
+        use axum::http::{StatusCode, Uri};
+        let answer = async |uri: Uri| match uri.path() {
+            "/api/clusters-info" => {
+                (StatusCode::OK, r#"[{"ClusterName": "db1:3306", "ClusterAlias": "s1"}]"#)
+            }
+            "/api/all-instances" => {
+                (StatusCode::OK, r#"[{"Key": {"Hostname": "db1", "Port": 3306}, "ClusterName": "db1:3306"}]"#)
+            }
+            "/api/tags/db1/3306" => (StatusCode::OK, "[]"),
+            _ => (
+                StatusCode::INTERNAL_SERVER_ERROR,
+                r#"{"Code":"ERROR","Message":"Unauthorized","Details":null}"#,
+            ),
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
+        let state = read(&url).await.unwrap();
+        assert_eq!(state.clusters["db1:3306"].servers, ["db1:3306"]);
+        assert_eq!(state.warnings.len(), 1);
+    }
 
     #[test]
     fn an_address_may_hold_a_login_which_is_no_part_of_it() {

@@ -3,12 +3,18 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use regex::Regex;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::keys::{Fate, fate};
-use crate::model::query;
+use super::{
+    hooks,
+    keys::{Fate, fate},
+};
+use crate::model::{
+    address::Address,
+    filters::{self, Filter},
+    query, shell,
+};
 
 /// One key.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -32,49 +38,103 @@ pub struct Config {
     pub commands: BTreeMap<String, Vec<String>>,
     /// Who is told of what then, for the policy.
     pub sinks: Map<String, Value>,
-    /// Which of the programs is asked before a failover.
+    /// The policy key `pre_hooks`.
+    pub pre_hooks: Vec<Value>,
+    /// The first pre-failover command, for callers that set `ask_first` instead of `pre_hooks`.
     pub asked_first: Option<String>,
     /// Servers to begin with.
     pub seeds: Vec<String>,
-    /// Clusters whose primary it replaced by itself; none: the key is missing.
+    /// The filters for clusters that orchestrator failed over. `None` means that the key is missing, which selects no cluster.
     pub recovers: Option<Vec<String>>,
     /// Servers that are never promoted.
-    never_promoted: Vec<Regex>,
-    aliases: Vec<(Regex, String)>,
+    never_promoted: Vec<Filter>,
+    aliases: Vec<(Filter, String)>,
+    scripts: hooks::Scripts,
     /// For the datacenter, and for the region.
     site_queries: [Option<String>; 2],
 }
 
-/// Hooks with the events that tell the same.
-const HOOKS: [(&str, &str); 6] = [
-    ("OnFailureDetectionProcesses", "recovery_started"),
-    ("PostMasterFailoverProcesses", "published"),
-    ("PostFailoverProcesses", "recovery_ended"),
-    ("PostUnsuccessfulFailoverProcesses", "recovery_ended"),
-    ("PostGracefulTakeoverProcesses", "published"),
-    ("PreFailoverProcesses", ""),
+/// The keys that select clusters, with their policy keys and with what happens if they select none.
+const CLUSTER_FILTERS: [(&str, &str, &str); 2] = [
+    ("RecoverMasterClusterFilters", "failover_clusters", "no cluster is failed over automatically"),
+    (
+        "RecoverIntermediateMasterClusterFilters",
+        "source_repair_clusters",
+        "no dead intermediate source is repaired automatically",
+    ),
 ];
+
+/// Switches that are always on here, with what that means.
+const ALWAYS_ON: [(&str, &str); 3] = [
+    (
+        "ApplyMySQLPromotionAfterMasterFailover",
+        "the promoted server is always made writable and stops replicating",
+    ),
+    ("UseSuperReadOnly", "MySQL servers are always fenced with super_read_only"),
+    ("VerifyReplicationFilters", "replication filters are always checked"),
+];
+
+/// The keys of a file.
+struct Keys(Map<String, Value>);
+
+impl Keys {
+    fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let text = decoded(bytes)?;
+        match serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())? {
+            Value::Object(keys) => Ok(Self(keys)),
+            _ => Err("is no JSON object of keys".to_owned()),
+        }
+    }
+
+    /// Returns the value of a key that is set, in any case of its letters.
+    fn get(&self, name: &str) -> Option<&Value> {
+        self.0
+            .iter()
+            .find(|(key, value)| key.eq_ignore_ascii_case(name) && !is_nothing(value))
+            .map(|(_, value)| value)
+    }
+
+    fn shell(&self) -> &str {
+        self.get("ProcessesShellCommand").and_then(Value::as_str).map_or("bash", str::trim)
+    }
+
+    fn default_port(&self) -> Result<Option<u16>, String> {
+        let port = |value| u16::try_from(number(value)?).map_err(|_| format!("{value} is no port"));
+        self.get("DefaultInstancePort")
+            .map(port)
+            .transpose()
+            .map_err(|why| format!("key DefaultInstancePort: {why}"))
+    }
+}
+
+fn from_file<T>(file: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, String> {
+    let parsed = fs::read(file).map_err(|error| error.to_string()).and_then(|bytes| parse(&bytes));
+    parsed.map_err(|why| format!("{}: {why}", file.display()))
+}
 
 impl Config {
     /// Reads a file; an error is one sentence.
     pub fn read(file: &Path) -> Result<Self, String> {
-        let fail = |why: String| format!("{}: {why}", file.display());
-        let bytes = fs::read(file).map_err(|error| fail(error.to_string()))?;
-        Self::of(&bytes).map_err(fail)
+        from_file(file, Self::of)
+    }
+
+    /// Reads only `DefaultInstancePort` from a file.
+    pub fn read_default_port(file: &Path) -> Result<Option<u16>, String> {
+        from_file(file, |bytes| Keys::parse(bytes)?.default_port())
     }
 
     fn of(bytes: &[u8]) -> Result<Self, String> {
-        let text = decoded(bytes)?;
-        let value: Value =
-            serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())?;
-        let Value::Object(keys) = value else { return Err("is no JSON object of keys".to_owned()) };
-        let mut config = Self::default();
-        for (key, value) in &keys {
-            if is_nothing(value) && !key.eq_ignore_ascii_case("RecoverMasterClusterFilters") {
-                config.lines.push(Line { key: key.clone(), fate: Fate::Needless, note: "not set".into() });
-                continue;
+        let mut keys = Keys::parse(bytes)?;
+        // A missing filter has an effect, so the report lists it.
+        for (name, ..) in CLUSTER_FILTERS {
+            if !keys.0.keys().any(|key| key.eq_ignore_ascii_case(name)) {
+                keys.0.insert(name.to_owned(), Value::Null);
             }
-            let (fate, note) = config.take_key(key, value).map_err(|why| format!("key {key}: {why}"))?;
+        }
+        let mut config = Self::default();
+        for (key, value) in &keys.0 {
+            let (fate, note) =
+                config.take_key(key, value, &keys).map_err(|why| format!("key {key}: {why}"))?;
             config.lines.push(Line { key: key.clone(), fate, note });
         }
         let sites = match &config.site_queries {
@@ -85,41 +145,54 @@ impl Config {
             [datacenter, None] => datacenter.clone(),
         };
         config.policy.extend(sites.map(|sql| ("datacenter_query", json!(sql))));
-        Ok(config)
+        let hooks::Translated { commands, pre_hooks, sinks } =
+            hooks::translate(&config.scripts, keys.shell());
+        let asked_first =
+            Some(hooks::command_name("PreFailoverProcesses", 1)).filter(|name| commands.contains_key(name));
+        Ok(Self { commands, pre_hooks, sinks, asked_first, ..config })
     }
 
     /// The alias that a cluster of this name is given.
     pub fn alias(&self, cluster: &str) -> Option<&str> {
-        self.aliases.iter().find(|(pattern, _)| pattern.is_match(cluster)).map(|(_, alias)| alias.as_str())
+        let primary: Address = cluster.parse().ok()?;
+        self.aliases
+            .iter()
+            .find(|(filter, _)| filter.matches_server(&primary))
+            .map(|(_, alias)| alias.as_str())
     }
 
     /// Whether a server is never promoted.
     pub fn is_never_promoted(&self, server: &str) -> bool {
-        self.never_promoted.iter().any(|pattern| pattern.is_match(server))
+        server
+            .parse()
+            .is_ok_and(|server| self.never_promoted.iter().any(|filter| filter.matches_server(&server)))
     }
 
     /// Whether it replaced a dead primary of this cluster by itself.
     pub fn recovered(&self, name: &str, alias: &str) -> bool {
-        let like =
-            |pattern: &str, text: &str| Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(text));
-        self.recovers.as_ref().is_none_or(|filters| {
-            filters.iter().any(|filter| match filter.split_once("alias") {
-                Some(("", rest)) if rest.starts_with("~=") => like(&rest[2..], alias),
-                Some(("", rest)) if rest.starts_with('=') => &rest[1..] == alias,
-                _ => {
-                    filter == "*"
-                        || filter == name
-                        || filter == alias
-                        || !filter.is_empty() && like(filter, name)
-                }
-            })
-        })
+        let (primary, alias) = (name.parse().ok(), Some(alias).filter(|alias| !alias.is_empty()));
+        self.recovers
+            .iter()
+            .flatten()
+            .any(|filter| Filter::from(filter.as_str()).matches_cluster(primary.as_ref(), alias))
     }
 
-    fn take_key(&mut self, key: &str, value: &Value) -> Result<(Fate, String), String> {
+    fn take_key(&mut self, key: &str, value: &Value, keys: &Keys) -> Result<(Fate, String), String> {
         let is = |name: &str| key.eq_ignore_ascii_case(name);
-        if let Some((hook, event)) = HOOKS.into_iter().find(|(hook, _)| is(hook)) {
-            return self.hook(hook, event, &texts(value)?);
+        if let Some((_, policy_key, if_empty)) = CLUSTER_FILTERS.into_iter().find(|(name, ..)| is(name)) {
+            return self.cluster_filters(policy_key, if_empty, value);
+        }
+        if is_nothing(value) {
+            return Ok((Fate::Needless, "not set".into()));
+        }
+        if let Some(list) = hooks::list_named(key) {
+            return Ok(self.hook_list(list, texts(value)?, keys.shell()));
+        }
+        if let Some((_, meaning)) = ALWAYS_ON.into_iter().find(|(name, _)| is(name)) {
+            return Ok(match switch(value)? {
+                true => (Fate::Needless, meaning.to_owned()),
+                false => (Fate::NotSupported, format!("false is not supported: {meaning}")),
+            });
         }
         let taken = |note: String| Ok((Fate::Taken, note));
         let mut policy = |name: &'static str, value: Value| {
@@ -129,7 +202,13 @@ impl Config {
             Ok((Fate::Taken, note))
         };
         match () {
-            () if is("RecoveryPeriodBlockSeconds") => policy("block_for_ms", json!(number(value)? * 1_000)),
+            () if is("RecoveryPeriodBlockSeconds") => {
+                let seconds = match number(value)? {
+                    0 => keys.get("RecoveryPeriodBlockMinutes").map_or(Ok(60), number)?.saturating_mul(60),
+                    seconds => seconds,
+                };
+                policy("block_for_ms", json!(seconds.saturating_mul(1_000)))
+            }
             () if is("ReasonableReplicationLagSeconds") => policy("lag_s", json!(number(value)?.max(1))),
             () if is("PreventCrossDataCenterMasterFailover") => {
                 policy("allow_other_datacenter", json!(!switch(value)?))
@@ -175,29 +254,37 @@ impl Config {
                 }
                 Err(why) => Ok((Fate::NotSupported, why)),
             },
-            () if is("RecoverIntermediateMasterClusterFilters") => policy("on_dead_source", json!("move")),
-            () if is("RecoverMasterClusterFilters") => {
-                self.recovers = Some(texts(value)?);
-                taken("clusters that it does not name are left to people: `quorate recoveries-enabled off --cluster`".into())
+            () if is("DetectClusterAliasQuery") || is("DetectInstanceAliasQuery") => match statement(value) {
+                Ok(sql) if is("DetectClusterAliasQuery") => policy("cluster_alias_query", json!(sql)),
+                Ok(sql) => policy("server_alias_query", json!(sql)),
+                Err(why) => Ok((Fate::NotSupported, why)),
+            },
+            () if is("RecoveryIgnoreHostnameFilters") => {
+                policy("never_recover", json!(server_filters(value)?))
             }
             () if is("PromotionIgnoreHostnameFilters") => {
-                self.never_promoted = patterns(&texts(value)?)?;
-                taken("promotion rule must_not for the servers that it names".into())
+                self.never_promoted = server_filters(value)?;
+                policy("never_promote", json!(self.never_promoted))
             }
             () if is("ClusterNameToAlias") => {
-                let Value::Object(aliases) = value else {
-                    return Err("is no object of patterns and aliases".into());
-                };
-                for (pattern, alias) in aliases.iter().filter(|(pattern, _)| !pattern.is_empty()) {
-                    let alias = alias.as_str().ok_or("an alias is no text")?;
-                    self.aliases.push((one_pattern(pattern)?, alias.to_owned()));
-                }
-                taken("aliases of the clusters".into())
+                self.aliases = aliases(value)?;
+                policy("cluster_aliases", json!(self.aliases))
             }
             () if is("DiscoverySeeds") => {
-                self.seeds = texts(value)?;
+                let port = keys.default_port()?.unwrap_or(3_306);
+                let address =
+                    |seed: &String| Address::parse_with_port(seed, port).map(|address| address.to_string());
+                self.seeds = texts(value)?
+                    .iter()
+                    .map(address)
+                    .collect::<Result<_, _>>()
+                    .map_err(|error| error.to_string())?;
                 taken("servers to begin with".into())
             }
+            () if is("ProcessesShellCommand") => match shell::is_shell(keys.shell()) {
+                true => taken("the shell in `commands`".into()),
+                false => Ok((Fate::NotSupported, "hooks need a shell with POSIX quoting".into())),
+            },
             () if is("DefaultInstancePort") => match number(value)? {
                 3_306 => Ok((Fate::Needless, "3306 here, too".into())),
                 port => {
@@ -215,31 +302,43 @@ impl Config {
         }
     }
 
-    /// Programs go on where `commands` of each node's file names them.
-    fn hook(&mut self, hook: &str, event: &str, scripts: &[String]) -> Result<(Fate, String), String> {
-        if scripts.is_empty() {
-            return Ok((Fate::Needless, "no program".into()));
-        }
-        for (n, script) in scripts.iter().enumerate() {
-            let name = format!("{}-{}", hook.trim_end_matches("Processes").to_ascii_lowercase(), n + 1);
-            self.commands.insert(name.clone(), vec!["bash".into(), "-c".into(), script.clone()]);
-            if event.is_empty() {
-                self.asked_first.get_or_insert(name);
-            } else {
-                self.sinks.insert(name.clone(), json!({"to": {"command": name}, "events": [event]}));
-            }
-        }
-        let how = match event {
-            "" if scripts.len() > 1 => {
-                "policy ask_first asks one program: its first; call the others from there"
-            }
-            "" => "a program that is asked first: policy ask_first",
-            _ if hook == "PostGracefulTakeoverProcesses" => {
-                "`commands` of each node's file, and policy sinks; it is told of failovers, too: ORC_COMMAND says which"
-            }
-            _ => "`commands` of each node's file, and policy sinks",
+    fn cluster_filters(
+        &mut self,
+        policy_key: &'static str,
+        if_empty: &str,
+        value: &Value,
+    ) -> Result<(Fate, String), String> {
+        // An alias may lose characters on the way here, and a filter for it must lose the same ones.
+        let adapted = |text: String| match text.strip_prefix("alias=") {
+            Some(alias) => format!("alias={}", filters::to_alias(alias)),
+            None => text,
         };
-        Ok((Fate::Differently, how.into()))
+        let texts: Vec<String> =
+            texts(value)?.into_iter().filter(|text| !text.is_empty()).map(adapted).collect();
+        let compiled: Vec<Filter> = texts.iter().map(|text| text.as_str().into()).collect();
+        filters::check(compiled.iter())?;
+        self.policy.insert(policy_key, json!(texts));
+        let note = match texts.is_empty() {
+            true => format!("missing or empty, so {if_empty}, as in orchestrator: policy {policy_key}=[]"),
+            false => format!("policy {policy_key}={}", json!(texts)),
+        };
+        if policy_key == "failover_clusters" && !value.is_null() {
+            self.recovers = Some(texts);
+        }
+        Ok((Fate::Taken, note))
+    }
+
+    fn hook_list(&mut self, list: &'static str, mut scripts: Vec<String>, shell: &str) -> (Fate, String) {
+        scripts.retain(|script| !script.trim().is_empty());
+        if scripts.is_empty() {
+            return (Fate::Needless, "no program".into());
+        }
+        if !shell::is_shell(shell) {
+            return (Fate::NotSupported, format!("values cannot be passed safely to scripts of `{shell}`"));
+        }
+        let note = hooks::note(list, &scripts);
+        self.scripts.insert(list, scripts);
+        (Fate::Differently, note)
     }
 }
 
@@ -305,12 +404,19 @@ fn texts(value: &Value) -> Result<Vec<String>, String> {
     all.iter().map(|one| one.as_str().map(str::to_owned).ok_or_else(|| format!("{one} is no text"))).collect()
 }
 
-fn one_pattern(pattern: &str) -> Result<Regex, String> {
-    Regex::new(pattern).map_err(|_| format!("`{pattern}` is no regular expression"))
+fn server_filters(value: &Value) -> Result<Vec<Filter>, String> {
+    let all: Vec<Filter> =
+        texts(value)?.into_iter().filter(|text| !text.is_empty()).map(Filter::from).collect();
+    filters::check_for_servers(&all).map(|()| all)
 }
 
-fn patterns(all: &[String]) -> Result<Vec<Regex>, String> {
-    all.iter().filter(|pattern| !pattern.is_empty()).map(|pattern| one_pattern(pattern)).collect()
+fn aliases(value: &Value) -> Result<Vec<(Filter, String)>, String> {
+    let Value::Object(aliases) = value else { return Err("is no object of patterns and aliases".into()) };
+    let mut all: Vec<(Filter, String)> = Vec::new();
+    for (pattern, alias) in aliases.iter().filter(|(pattern, _)| !pattern.is_empty()) {
+        all.push((pattern.as_str().into(), filters::to_alias(alias.as_str().ok_or("an alias is no text")?)));
+    }
+    filters::check(all.iter().map(|(filter, _)| filter)).map(|()| all)
 }
 
 #[cfg(test)]
@@ -343,7 +449,8 @@ mod tests {
             assert_eq!(config.recovered(name, alias), recovered, "{name} {alias}");
         }
         assert_eq!(config.commands["postmasterfailover-1"][2], "move-vip {failedHost} >> /tmp/log");
-        assert_eq!(config.sinks["postmasterfailover-1"]["events"][0], "published");
+        assert_eq!(config.sinks["orchestrator"]["to"]["hooks"][0]["events"][0], "published");
+        assert_eq!(config.policy["never_promote"], json!(["backup"]));
         assert_eq!(config.asked_first.as_deref(), Some("prefailover-1"));
     }
 
@@ -354,7 +461,40 @@ mod tests {
         let config = Config::of(text.as_bytes()).unwrap();
         assert_eq!(config.policy["datacenter_query"], "SELECT (select dc from m.h), (select 'eu')");
         assert_eq!(config.policy["lag_by"], json!({"query": "select lag from m.h"}));
-        assert_eq!(config.lines.last().unwrap().note, "it is not a SELECT");
+        assert_eq!(
+            config.lines.iter().find(|line| line.key == "SlaveLagQuery").unwrap().note,
+            "it is not a SELECT"
+        );
+    }
+
+    #[test]
+    fn missing_filters_select_no_cluster_and_opposites_are_reported() {
+        let config = Config::of(br#"{"ApplyMySQLPromotionAfterMasterFailover": false}"#).unwrap();
+        assert_eq!(
+            [&config.policy["failover_clusters"], &config.policy["source_repair_clusters"]],
+            [&json!([]); 2]
+        );
+        assert!(!config.recovered("db1:3306", "orders"));
+        assert_eq!((config.lines[0].fate, config.lines.len()), (Fate::NotSupported, 3));
+    }
+
+    #[test]
+    fn hooks_become_a_valid_policy() {
+        let text = r#"{"PreFailoverProcesses": ["a", "b; c &"], "OnFailureDetectionProcesses": ["d"], "PreGracefulTakeoverProcesses": ["e"],
+            "PostUnsuccessfulFailoverProcesses": ["f"], "PostIntermediateMasterFailoverProcesses": ["g"]}"#;
+        let config = Config::of(text.as_bytes()).unwrap();
+        let policy = json!({"pre_hooks": config.pre_hooks, "sinks": config.sinks});
+        let policy: crate::model::policy::Policy = serde_json::from_value(policy).unwrap();
+        policy.check().unwrap();
+        let order: Vec<&str> = policy.pre_hooks.iter().map(|hook| hook.command.as_str()).collect();
+        assert_eq!(
+            order,
+            ["pregracefultakeover-1", "onfailuredetection-1", "prefailover-1", "prefailover-2"]
+        );
+        assert_eq!(
+            config.commands["prefailover-2"],
+            ["/bin/bash", "-c", "(\nb; c \n) </dev/null >/dev/null 2>&1 &"]
+        );
     }
 
     #[test]

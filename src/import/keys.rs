@@ -84,21 +84,20 @@ const KEYS: &[(&str, Fate, &str)] = &[
     ),
     (
         "DiscoveryIgnoreReplicaHostnameFilters DiscoveryIgnoreMasterHostnameFilters DiscoveryIgnoreHostnameFilters \
-      DiscoveryIgnoreReplicationUsernameFilters EnableDiscoveryFiltersLogs ProblemIgnoreHostnameFilters \
-      RecoveryIgnoreHostnameFilters",
+      DiscoveryIgnoreReplicationUsernameFilters EnableDiscoveryFiltersLogs ProblemIgnoreHostnameFilters",
         Differently,
         "every replica is adopted, as a failover has to re-point it; `quorate forget --server`, or `quorate downtime`",
     ),
     (
-        "DetectInstanceAliasQuery DetectPseudoGTIDQuery DetectSemiSyncEnforcedQuery",
+        "DetectPseudoGTIDQuery DetectSemiSyncEnforcedQuery",
         NotSupported,
-        "only queries for lag and datacenter are run on servers",
+        "only queries for lag, datacenter and aliases are run on servers",
     ),
     (
-        "DetectClusterAliasQuery DetectClusterDomainQuery DetectPromotionRuleQuery \
+        "DetectClusterDomainQuery DetectPromotionRuleQuery \
       DetectPhysicalEnvironmentQuery DataCenterPattern RegionPattern PhysicalEnvironmentPattern",
         Differently,
-        "what it has found is taken over from its state: --api, --sqlite or --mysql",
+        "not applied to new servers; what it has found is taken over with --api, --sqlite or --mysql",
     ),
     ("ReplicationCredentialsQuery", Differently, "section `replication` of each node's file"),
     (
@@ -124,11 +123,11 @@ const KEYS: &[(&str, Fate, &str)] = &[
         "policy binlog_marks_ms writes marks; orchestrator's are known, too",
     ),
     (
-        "VerifyReplicationFilters UseSuperReadOnly ReduceReplicationAnalysisCount ApplyMySQLPromotionAfterMasterFailover \
-      MasterFailoverLostInstancesDowntimeMinutes ",
-        Needless,
-        "always so",
+        "MasterFailoverLostInstancesDowntimeMinutes",
+        Differently,
+        "a lost server counts as in downtime until it rejoins or is forgotten",
     ),
+    ("ReduceReplicationAnalysisCount", Needless, "there is no database behind the nodes"),
     (
         "DetachLostReplicasAfterMasterFailover DetachLostSlavesAfterMasterFailover MasterFailoverDetachReplicaMasterHost \
       MasterFailoverDetachSlaveMasterHost PostponeReplicaRecoveryOnLagMinutes PostponeSlaveRecoveryOnLagMinutes",
@@ -143,11 +142,7 @@ const KEYS: &[(&str, Fate, &str)] = &[
     ),
     ("MaxConcurrentReplicaOperations", Differently, "policy `moves_at_once`"),
     ("OSCIgnoreHostnameFilters", NotSupported, "`cluster-osc-replicas` names any"),
-    (
-        "FailureDetectionPeriodBlockMinutes RecoveryPeriodBlockMinutes",
-        Needless,
-        "each detection is told once",
-    ),
+    ("FailureDetectionPeriodBlockMinutes", Needless, "each detection is told once"),
     (
         "CoMasterRecoveryMustPromoteOtherCoMaster",
         NotSupported,
@@ -158,12 +153,8 @@ const KEYS: &[(&str, Fate, &str)] = &[
         Differently,
         "policy `semi_sync_acks` and `on_too_few_ackers`",
     ),
-    ("ProcessesShellCommand", Differently, "hooks name their shell"),
-    (
-        "PreGracefulTakeoverProcesses PostIntermediateMasterFailoverProcesses PostTakeMasterProcesses",
-        NotSupported,
-        "events of operations (`quorate events`) come after the fact",
-    ),
+    ("RecoveryPeriodBlockMinutes", Needless, "counts only where RecoveryPeriodBlockSeconds is 0"),
+    ("PostTakeMasterProcesses", NotSupported, "no hook runs after `take-master` on an intermediate source"),
     (
         "ZkAddress ConsulScheme ConsulAclToken ConsulCrossDataCenterDistribution ConsulKVStoreProvider ConsulMaxKVsPerTransaction",
         Differently,

@@ -17,6 +17,7 @@ use crate::{
         write_out,
     },
     import::{self, Cluster, Fate, Source, State, config::Config},
+    model::{filters::to_alias, words::is_plain},
     proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient},
 };
 
@@ -40,13 +41,17 @@ pub async fn run(session: &mut Session, out: &Printer, args: ImportArgs) -> Resu
         (_, _, Some(address)) => Some(Source::MySql(address)),
         _ => None,
     };
-    let state = match &source {
+    let mut state = match &source {
         Some(source) => import::read(source).await.map_err(CliError::local)?,
-        None => seeded(&config),
+        None => State::default(),
     };
+    add_seeds(&mut state, &config);
     let mut done = Done { session, told: Vec::new(), failed: 0, loud: !out.json };
     if done.loud {
         write_out(&harmless(&report(&config), false))?;
+    }
+    for warning in &state.warnings {
+        done.tell(format!("warning: {warning}"), Ok(()));
     }
     if args.dry_run {
         done.would(&state, &config);
@@ -56,9 +61,9 @@ pub async fn run(session: &mut Session, out: &Printer, args: ImportArgs) -> Resu
     let (told, failed) = (done.told, done.failed);
     if out.json {
         let keys = serde_json::to_value(&config.lines).unwrap_or_default();
-        let file = json!({"commands": config.commands});
+        let file = json!({"commands": config.commands, "commands_inherit": !config.commands.is_empty()});
         out.print(
-            || json!({"keys": keys, "file": file, "sinks": config.sinks, "asked_first": config.asked_first, "done": told}),
+            || json!({"keys": keys, "file": file, "sinks": config.sinks, "pre_hooks": config.pre_hooks, "asked_first": config.asked_first, "done": told}),
             |_| String::new(),
         )?;
     }
@@ -70,10 +75,13 @@ pub async fn run(session: &mut Session, out: &Printer, args: ImportArgs) -> Resu
     }
 }
 
-/// Without its state there are the servers that its configuration names.
-fn seeded(config: &Config) -> State {
-    let one = |seed: &String| (seed.clone(), Cluster { servers: vec![seed.clone()], ..Default::default() });
-    State { clusters: config.seeds.iter().map(one).collect(), ..Default::default() }
+/// Adds the seeds that orchestrator's state does not have, each as a cluster of its own.
+fn add_seeds(state: &mut State, config: &Config) {
+    for seed in &config.seeds {
+        if !state.clusters.values().any(|cluster| cluster.servers.contains(seed)) {
+            state.clusters.entry(seed.clone()).or_default().servers.push(seed.clone());
+        }
+    }
 }
 
 fn report(config: &Config) -> String {
@@ -88,18 +96,27 @@ fn report(config: &Config) -> String {
         config.lines.iter().map(|line| vec![line.key.clone(), fate(line.fate).to_owned(), line.note.clone()]);
     let mut text = fit(&table(&["KEY", "", ""], &rows.collect::<Vec<_>>()), None);
     if !config.commands.is_empty() {
-        let each = config.commands.iter().map(|(name, words)| format!("{name} = {}", json!(words)));
+        let each = config.commands.iter().map(|(name, words)| format!("{name} = {}", toml_array(words)));
         let each: Vec<String> = each.collect();
         text.push_str(&format!(
-            "\nIn each node's file, above its first section:\ncommands = {{ {} }}\n\nThen:\nquorate policy set sinks='{}'\n",
+            "\nIn each node's file, above its first section:\ncommands = {{ {} }}\ncommands_inherit = true\n\n\
+             Then restart the nodes, and set these keys. Each replaces the key's present value, so add any entries that you have:\n",
             each.join(", "),
-            Value::Object(config.sinks.clone())
         ));
     }
-    if let Some(command) = &config.asked_first {
-        text.push_str(&format!("quorate policy set ask_first='{}'\n", json!({"command": command})));
+    if !config.pre_hooks.is_empty() {
+        text.push_str(&format!("quorate policy set pre_hooks='{}'\n", json!(config.pre_hooks)));
+    }
+    if !config.sinks.is_empty() {
+        text.push_str(&format!("quorate policy set sinks='{}'\n", json!(config.sinks)));
     }
     text + "\n"
+}
+
+/// Returns a TOML array on one line. JSON's escapes are TOML's, but JSON leaves characters that a terminal would not show.
+fn toml_array(words: &[String]) -> String {
+    let escaped = |c: char| if is_plain(c) { c.to_string() } else { format!("\\U{:08X}", u32::from(c)) };
+    json!(words).to_string().chars().map(escaped).collect()
 }
 
 /// What was taken over so far.
@@ -155,7 +172,7 @@ impl Done<'_> {
         for (name, cluster) in &state.clusters {
             self.cluster(name, cluster, config).await;
         }
-        self.servers(state, config).await;
+        self.servers(state).await;
     }
 
     async fn policy(&mut self, state: &State, config: &Config) {
@@ -205,22 +222,10 @@ impl Done<'_> {
         if !cluster.domain.is_empty() {
             self.tag(vec![id.clone()], "domain", &cluster.domain).await;
         }
-        if !config.recovered(name, &title) {
-            let (why, by) = ("orchestrator did not recover it either".to_owned(), self.session.by.clone());
-            let request = pb::SetRecoveriesRequest { cluster: id, why, by, ..Default::default() };
-            let off = ask!(self.session, operations, set_recoveries, request).map(drop);
-            self.tell(format!("{title} is left to people"), off);
-        }
     }
 
-    async fn servers(&mut self, state: &State, config: &Config) {
-        let never = state.clusters.values().flat_map(|cluster| &cluster.servers);
-        let never = never
-            .filter(|server| config.is_never_promoted(server))
-            .map(|s| (s.clone(), "must_not".to_owned()));
-        let mut rules = state.rules.clone();
-        rules.extend(never);
-        for (server, rule) in rules {
+    async fn servers(&mut self, state: &State) {
+        for (server, rule) in state.rules.clone() {
             let (what, by) = (format!("promotion rule of {server}: {rule}"), self.session.by.clone());
             let request = pb::SetPromotionRuleRequest { server, rule, by, ..Default::default() };
             let set = ask!(self.session, operations, set_promotion_rule, request).map(drop);
@@ -255,8 +260,9 @@ impl Done<'_> {
 
 /// What a cluster is called here: its alias, or what the configuration makes of its name.
 fn title(name: &str, cluster: &Cluster, config: &Config) -> String {
-    let by_pattern = || config.alias(name).map(str::to_owned);
+    // The query comes before the patterns, and the leader runs it.
+    let has_query = config.policy.contains_key("cluster_alias_query");
+    let by_pattern = || config.alias(name).filter(|_| !has_query).map(str::to_owned);
     let alias = Some(cluster.alias.clone()).filter(|alias| !alias.is_empty()).or_else(by_pattern);
-    let fit = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
-    alias.map_or_else(|| name.to_owned(), |alias| alias.chars().map(fit).collect())
+    alias.map_or_else(|| name.to_owned(), |alias| to_alias(&alias))
 }

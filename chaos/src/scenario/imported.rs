@@ -1,0 +1,123 @@
+//! Moving over from orchestrator: its configuration is imported, the printed lines are applied, and the hooks that run are
+//! compared with those that orchestrator would run.
+
+use super::Scenario;
+use crate::{stage::Stage, wait};
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+/// The scenarios of this file.
+pub const ALL: &[Scenario] = &[Scenario::new(
+    "imported-from-orchestrator",
+    "The primary dies after an import: orchestrator's hooks run once and in order, and a banned replica is not promoted",
+    |stage| Box::pin(fail_over(stage)),
+)
+.after(|stage| Box::pin(import(stage)))];
+
+const SOON: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_millis(100);
+/// A value that a shell would change if it parsed it.
+const DOMAIN: &str = "$((6*7))'\".example";
+
+fn log_file(stage: &Stage<'_>) -> PathBuf {
+    stage.run_dir.path().join("imported-hooks.log")
+}
+
+fn configuration(log: &Path, banned: &str) -> Value {
+    let log = log.display();
+    let line = |text: &str| format!("echo {text} >> {log}");
+    json!({
+        "RecoverMasterClusterFilters": ["*"],
+        "PromotionIgnoreHostnameFilters": [format!("^{banned}$")],
+        "DetectInstanceAliasQuery": "SELECT CONCAT('server-', @@port)",
+        "OnFailureDetectionProcesses": [line("detected {failedPort}")],
+        "PreFailoverProcesses": [line("pre-1"), line("pre-2")],
+        "PostMasterFailoverProcesses": [
+            format!("{}; exit 1", line("master-1 '{failureClusterDomain}'")),
+            format!("key=own; {}", line("master-2 ${key} {successorAlias}")),
+        ],
+        "PostFailoverProcesses": [line("succeeded {isSuccessful}")],
+        "PostUnsuccessfulFailoverProcesses": [line("FAILED")],
+        "PostIntermediateMasterFailoverProcesses": [line("INTERMEDIATE")],
+        "PreGracefulTakeoverProcesses": [line("BEFORE-TAKEOVER")],
+        "PostGracefulTakeoverProcesses": [line("AFTER-TAKEOVER")],
+    })
+}
+
+/// Imports before any server is discovered, and does what the import prints.
+async fn import(stage: &mut Stage<'_>) -> Result<()> {
+    let (log, file) = (log_file(stage), stage.run_dir.path().join("orchestrator.conf.json"));
+    fs::write(&log, "")?;
+    fs::write(&file, configuration(&log, &banned(stage)?).to_string())?;
+    let words = ["import", "orchestrator", "--config", file.to_str().context("the path is no text")?];
+    // The nodes may not have agreed on their feature level yet.
+    let printed = wait::every(INTERVAL, "the import to succeed", SOON, async || {
+        let (code, printed) = stage.group.run(&stage.group.endpoints(), &words, 60).await.ok()?;
+        (code == 0).then_some(printed)
+    })
+    .await?;
+    let lines: Vec<&str> = printed.lines().filter(|line| line.starts_with("commands")).collect();
+    for node in &stage.group.nodes {
+        let file = node.log().with_file_name("quorate.toml");
+        fs::write(&file, format!("{}\n{}", lines.join("\n"), fs::read_to_string(&file)?))?;
+        node.kill().await?;
+        node.launch(stage.run_dir)?;
+    }
+    stage.group.wait_ready().await?;
+    for setting in printed.lines().filter_map(|line| line.strip_prefix("quorate policy set ")) {
+        stage.group.change(&["policy", "set", &setting.replace('\'', "")]).await?;
+    }
+    stage.group.change(&["recoveries-enabled", "on"]).await.map(drop)
+}
+
+/// Returns the replica that wins a tie between equal replicas, and is therefore worth banning.
+fn banned(stage: &Stage<'_>) -> Result<String> {
+    let replicas = stage.topology.others(stage.primary);
+    replicas.iter().map(|replica| replica.address()).min().context("there is no replica")
+}
+
+async fn fail_over(stage: &mut Stage<'_>) -> Result<()> {
+    let (old, banned) = (stage.primary(), banned(stage)?);
+    let topology = wait::every(INTERVAL, "every server to have its alias", SOON, async || {
+        let topology = stage.group.json(&["topology", &old.address()]).await.ok()?;
+        let is_named = |member: &Value| member["tags"].get("quorate:alias").is_some();
+        topology["members"].as_array()?.iter().all(is_named).then_some(topology)
+    })
+    .await?;
+    let cluster = topology["cluster"].as_str().context("the cluster has no id")?;
+    stage.group.change(&["tag", cluster, "--set", &format!("domain={DOMAIN}")]).await?;
+    let first_term = stage.group.term().await?;
+    let since = stage.mark_fault();
+    old.kill().await?;
+    stage.fault_is_in_place();
+    stage.await_recovery(&[old.number], since).await?;
+    let new = stage.primary().address();
+    ensure!(new != banned, "{banned} was promoted although PromotionIgnoreHostnameFilters names it");
+    let log = log_file(stage);
+    let ran = wait::every(INTERVAL, "the last hook", SOON, async || {
+        fs::read_to_string(&log).ok().filter(|text| text.contains("succeeded"))
+    })
+    .await?;
+    let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
+    let expected = [
+        format!("detected {}", port(&old.address())),
+        "pre-1".to_owned(),
+        "pre-2".to_owned(),
+        format!("master-1 {DOMAIN}"),
+        format!("master-2 own server-{}", port(&new)),
+        "succeeded true".to_owned(),
+    ];
+    // A new leader repeats the hooks that its predecessor had not finished.
+    let mut ran: Vec<&str> = ran.lines().collect();
+    if stage.group.term().await? != first_term {
+        let mut seen = std::collections::BTreeSet::new();
+        ran.retain(|line| seen.insert(*line));
+    }
+    ensure!(ran == expected, "orchestrator would run {expected:?}, but {ran:?} ran");
+    Ok(())
+}
