@@ -4,6 +4,7 @@
 mod analysis;
 mod asked;
 mod clusters;
+mod completion;
 mod done;
 mod errant;
 mod fleet;
@@ -11,28 +12,42 @@ mod group;
 mod history;
 mod instance;
 mod instead;
+mod maintenance;
 mod moves;
 mod nodes;
+mod parameters;
+mod policy;
 mod roles;
 mod settings;
 mod tags;
 mod tree;
 mod wait;
 
-pub use self::instead::is_word;
 pub use self::{
     asked::Asked,
     done::Answer,
     group::{Failed, Group, Raw, reads},
 };
+pub use self::{
+    asked::{decode, newest},
+    completion::complete,
+    instead::{is_unsupported, is_word},
+};
 
 /// Answers one request.
 pub async fn answer(group: &dyn Group, asked: &Asked) -> Answer {
-    let told = match find(group, asked).await {
-        Some(told) => told,
-        None => Err(instead::unknown(asked)),
-    };
-    told.unwrap_or_else(|failed| Answer::failed(&failed))
+    let mut answer = respond(group, asked).await.unwrap_or_else(|failed| Answer::failed(&failed));
+    complete(group, &mut answer.body).await;
+    answer
+}
+
+/// Carries out one request. The response lacks the fields that [`complete`] fills in.
+pub async fn respond(group: &dyn Group, asked: &Asked) -> Result<Answer, Failed> {
+    if let Some(unsupported) = instead::unsupported(&asked.word) {
+        return Err(unsupported);
+    }
+    parameters::check(asked)?;
+    find(group, asked).await.unwrap_or_else(|| Err(instead::unknown(asked)))
 }
 
 /// Each part knows its own words.
@@ -47,6 +62,12 @@ async fn find(group: &dyn Group, asked: &Asked) -> Option<done::Told> {
         return Some(told);
     }
     if let Some(told) = settings::answer(group, asked).await {
+        return Some(told);
+    }
+    if let Some(told) = maintenance::answer(group, asked).await {
+        return Some(told);
+    }
+    if let Some(told) = policy::answer(group, asked).await {
         return Some(told);
     }
     if let Some(told) = tags::answer(group, asked).await {

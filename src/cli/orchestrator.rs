@@ -2,6 +2,7 @@
 //! printed. What it asks is what `/api/...` of the HTTP port answers, over gRPC.
 
 mod commands;
+mod nodes;
 mod options;
 mod show;
 
@@ -9,23 +10,21 @@ use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use clap::Parser as _;
 use tokio::sync::Mutex;
-use tonic::{client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 
-use self::{commands::Command, options::Options};
-use super::{
-    Cli,
-    connect::Session,
-    error::CliError,
-    fate::{Asked as Sent, Fate},
-    show::paint::harmless,
-    write_out,
+use self::{
+    commands::Command,
+    nodes::{DRY_RUN, Nodes},
+    options::Options,
+    show::Show,
 };
-use crate::orchestrator::{self, Answer, Asked, Failed, Group, Raw};
+use super::{Cli, connect::Session, error::CliError, show::paint::harmless, write_out};
+use crate::{
+    import::config::Config,
+    orchestrator::{self, Answer, Asked, Failed},
+};
 
 /// Names under which the program speaks so.
 const NAMES: [&str; 2] = ["orchestrator", "orchestrator-client"];
-/// Longest answer that is read.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Whether the program was called by such a name.
 pub fn is_called(program: Option<&OsString>) -> bool {
@@ -46,67 +45,81 @@ pub async fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 async fn answered(arguments: Vec<String>) -> Result<(), CliError> {
-    let options = Options::read(arguments).map_err(CliError::usage)?;
+    let mut options = Options::read(arguments).map_err(CliError::usage)?;
+    if options.is_on("version") {
+        return write_out(concat!("quorate ", env!("CARGO_PKG_VERSION"), "\n"));
+    }
     if options.wants_help() {
         return write_out(&commands::help());
     }
     let command = commands::find(&options).map_err(CliError::usage)?;
+    command.check(&options).map_err(CliError::usage)?;
+    read_config(&mut options)?;
     // Where the nodes are stands in the environment, as for `quorate` itself.
     let connect =
         Cli::try_parse_from(["quorate", "clusters"]).map_err(|e| CliError::usage(e.to_string()))?.connect;
-    let nodes = Nodes(Mutex::new(Session::new(&connect)?));
+    let session = Mutex::new(Session::new(&connect)?);
+    let nodes =
+        Nodes { session, noop: options.is_on("noop"), owner: options.get("owner").map(str::to_owned) };
     for options in options.each(command) {
-        let text = once(&nodes, command, &options).await?;
-        write_out(&harmless(&text, false))?;
+        let text = match once(&nodes, command, &options).await {
+            Ok(text) => text,
+            Err(failed) if failed.reason == DRY_RUN => {
+                format!("noop, nothing was changed: {}\n", failed.text)
+            }
+            Err(failed) if options.is_on("stack") => {
+                return Err(CliError::local(format!("{}: {}", failed.reason, failed.text)));
+            }
+            Err(failed) => return Err(CliError::local(failed.text)),
+        };
+        // Tabs separate the columns of some commands.
+        let columns: Vec<String> = text.split('\t').map(|column| harmless(column, false)).collect();
+        write_out(&columns.join("\t"))?;
     }
     Ok(())
 }
 
-async fn once(nodes: &Nodes, command: &Command, options: &Options) -> Result<String, CliError> {
-    let (path, query) = command.request(options).map_err(CliError::usage)?;
-    let asked = Asked::read(&path, query).map_err(|failed| CliError::usage(failed.text))?;
-    let Answer { status, body } = orchestrator::answer(nodes, &asked).await;
-    match status {
-        200 => Ok(show::text(command.show, &body)),
-        _ => {
-            let said = body.get("Message").and_then(|text| text.as_str()).or(body.as_str());
-            Err(CliError::local(said.unwrap_or("failed")))
+/// Takes the default port from the file of `--config`. No other key of the file concerns a client.
+fn read_config(options: &mut Options) -> Result<(), CliError> {
+    let Some(file) = options.get("config") else { return Ok(()) };
+    let port = Config::read_default_port(Path::new(file)).map_err(CliError::usage)?;
+    if !options.is_on("quiet") {
+        eprintln!("note: --config sets only DefaultInstancePort; the nodes' policy decides the rest");
+    }
+    if let Some(port) = port {
+        options.set_default("default-port", port.to_string());
+    }
+    Ok(())
+}
+
+/// Returns whether the program stands in for the old binary, whose output differs in places from the client script's.
+fn is_binary() -> bool {
+    std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with(NAMES[0]))
+}
+
+async fn once(nodes: &Nodes, command: &Command, options: &Options) -> Result<String, Failed> {
+    let (path, query) = command.request(options).map_err(Failed::invalid)?;
+    if options.is_on("debug") || options.is_on("verbose") {
+        eprintln!("request: /api/{}", harmless(&path, false));
+    }
+    if let (Some(alias), Some(server)) = (options.get("alias"), options.given("instance")) {
+        let server = options.with_port(server);
+        if cluster_name(nodes, alias).await? != cluster_name(nodes, &server).await? {
+            return Err(Failed::invalid(format!("{server} is not in the cluster {alias}")));
         }
     }
-}
-
-/// The nodes, over gRPC.
-struct Nodes(Mutex<Session>);
-
-/// A message on its way: what only reads may be sent again.
-#[derive(Clone)]
-struct Reads(Vec<u8>);
-#[derive(Clone)]
-struct Changes(Vec<u8>);
-
-impl Sent for Reads {
-    const FATE: Fate = Fate::Reads;
-}
-
-impl Sent for Changes {
-    const FATE: Fate = Fate::ChangesAgain;
-}
-
-#[tonic::async_trait]
-impl Group for Nodes {
-    async fn call(&self, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, Failed> {
-        let mut session = self.0.lock().await;
-        let send = |channel: Channel, request: tonic::Request<Vec<u8>>| async move {
-            let mut client = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-            client.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-            client.unary(request, PathAndQuery::from_static(path), Raw).await
-        };
-        let answer = match orchestrator::reads(path) {
-            true => session.ask(Reads(message), |channel, request| send(channel, request.map(|m| m.0))).await,
-            false => {
-                session.ask(Changes(message), |channel, request| send(channel, request.map(|m| m.0))).await
-            }
-        };
-        answer.map_err(|error| Failed::new(&error.reason, error.text))
+    let Answer { status, mut body } = orchestrator::respond(nodes, &Asked::read(&path, query)?).await?;
+    if status != 200 {
+        return Err(Failed::new("NOT_SUCCEEDED", body.as_str().unwrap_or("failed")));
     }
+    let show = if is_binary() { command.show_of_binary() } else { command.show };
+    if show == Show::Json {
+        orchestrator::complete(nodes, &mut body).await;
+    }
+    Ok(show::text(show, &body))
+}
+
+async fn cluster_name(nodes: &Nodes, hint: &str) -> Result<serde_json::Value, Failed> {
+    let asked = Asked::read(&format!("cluster-info/{}", commands::coded(hint)), Vec::new())?;
+    Ok(orchestrator::respond(nodes, &asked).await?.body["ClusterName"].take())
 }

@@ -16,7 +16,7 @@ impl Asked {
     /// Reads what stands behind `/api/`: each part for itself, so that a reason may hold a slash.
     pub fn read(path: &str, query: Vec<(String, String)>) -> Result<Self, Failed> {
         let parts: Vec<&str> = path.trim_end_matches('/').split('/').collect();
-        let parts: Option<Vec<String>> = parts.into_iter().map(plain).collect();
+        let parts: Option<Vec<String>> = parts.into_iter().map(decode).collect();
         let mut parts = parts.ok_or_else(|| Failed::invalid("the address is no text"))?;
         let word = newest(&parts.remove(0));
         Ok(Self { word, parts, query })
@@ -28,6 +28,11 @@ impl Asked {
         pairs.next().map_or("", |(_, value)| value.trim())
     }
 
+    /// Returns the names and values of the query parameters.
+    pub fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.query.iter().map(|(name, value)| (name.as_str(), value.trim()))
+    }
+
     /// The word and its parts, to be matched.
     pub fn route(&self) -> (&str, Vec<&str>) {
         (&self.word, self.parts.iter().map(String::as_str).collect())
@@ -35,7 +40,7 @@ impl Asked {
 }
 
 /// The word by which a request is known here: orchestrator has old and new ones for many.
-fn newest(word: &str) -> String {
+pub fn newest(word: &str) -> String {
     let same = match word {
         "enslave-siblings" => "take-siblings",
         "enslave-master" => "take-master",
@@ -48,7 +53,7 @@ fn newest(word: &str) -> String {
 }
 
 /// `%20` and the like as what they stand for. The client ends some values with a new line.
-fn plain(part: &str) -> Option<String> {
+pub fn decode(part: &str) -> Option<String> {
     let (mut bytes, mut rest) = (Vec::with_capacity(part.len()), part);
     while let Some((before, coded)) = rest.split_once('%') {
         bytes.extend_from_slice(before.as_bytes());

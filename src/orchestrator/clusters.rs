@@ -7,9 +7,10 @@ use super::{
     asked::Asked,
     done::{Answer, Told},
     fleet::{self, Server},
-    group::{Failed, Group},
-    instance::{self, Threads, errant, is_fresh},
+    group::{Failed, Group, ask},
+    instance::{self, Threads, is_fresh},
     tree::{self, Form},
+    wait,
 };
 use crate::proto::v1 as pb;
 
@@ -58,11 +59,13 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         ("can-replicate-from" | "can-replicate-from-gtid", [host, port, below, its_port]) => {
             can_follow(group, (host, port), (below, its_port)).await
         }
-        ("locate-gtid-errant", [host, port]) => fleet::server(group, host, port).await.and_then(|server| {
-            let text = errant(server.member()).to_owned();
-            let found: Vec<String> = Some(text).filter(|text| !text.is_empty()).into_iter().collect();
-            Answer::done("transactions that it holds alone; their binlogs are not searched", found)
-        }),
+        ("locate-gtid-errant", [host, port]) => errant_binlogs(group, host, port).await,
+        ("find", []) => find(group, asked.said("pattern")).await,
+        ("lost-in-recovery", []) => members(group, "", is_lost).await,
+        ("instance-status", [host, port]) => fleet::server(group, host, port)
+            .await
+            .and_then(|server| Answer::plain(tree::status(&server.cluster, server.member()))),
+        ("master-pos-wait", [host, port, position]) => wait_for_position(group, (host, port), position).await,
         ("resolve", [host, port]) => fleet::server(group, host, port)
             .await
             .and_then(|server| Answer::done("Instance resolved", instance::key(server.address()))),
@@ -96,6 +99,43 @@ fn is_downtimed(cluster: &pb::Cluster, member: &pb::Member) -> bool {
     instance::downtime(cluster, member).is_some()
 }
 
+fn is_lost(cluster: &pb::Cluster, member: &pb::Member) -> bool {
+    instance::downtime(cluster, member).is_some_and(|downtime| downtime.why == "lost-in-recovery")
+}
+
+/// Lists the servers whose `HOST:PORT` matches a regular expression.
+async fn find(group: &dyn Group, pattern: &str) -> Told {
+    let pattern = fleet::pattern(pattern)?;
+    members(group, "", |_, member| pattern.is_match(&member.address)).await
+}
+
+/// Lists the binlogs of a server that hold its errant transactions.
+async fn errant_binlogs(group: &dyn Group, host: &str, port: &str) -> Told {
+    let server = fleet::server(group, host, port).await?.address().to_owned();
+    let errant = ask(group, pb::ListErrantRequest { server: server.clone(), stale: false }).await?;
+    if errant.set.is_empty() {
+        return Err(Failed::invalid(format!("locate-errant-gtid: no errant-gtid on {server}")));
+    }
+    let mut binlogs: Vec<String> =
+        errant.transactions.into_iter().map(|transaction| transaction.binlog).collect();
+    binlogs.retain(|binlog| !binlog.is_empty());
+    binlogs.dedup();
+    if binlogs.is_empty() {
+        let why = if errant.unread.is_empty() { "they may have been purged" } else { &errant.unread };
+        return Err(Failed::unknown(format!(
+            "no binlog of {server} was found to hold {}: {why}",
+            errant.set
+        )));
+    }
+    Answer::done("located errant GTID", binlogs)
+}
+
+async fn wait_for_position(group: &dyn Group, (host, port): (&str, &str), position: &str) -> Told {
+    let server = fleet::server(group, host, port).await?;
+    wait::until_applied(group, server.address(), position).await?;
+    Answer::done(format!("{} has reached {position}", server.address()), instance::key(server.address()))
+}
+
 fn has_problem(member: &pb::Member) -> bool {
     member.downtime.is_none() && !instance::problems(member).is_empty()
 }
@@ -125,6 +165,9 @@ async fn search(group: &dyn Group, text: &str) -> Told {
 /// One line of a list of clusters.
 pub fn info(cluster: &pb::Cluster) -> Value {
     let enabled = cluster.recoveries.as_ref().is_none_or(|switch| switch.enabled);
+    let is_filtered_out = cluster.paused.iter().any(|refusal| {
+        refusal.reason == "RECOVERIES_DISABLED" && refusal.metadata.get("by").is_some_and(|by| by == "policy")
+    });
     let lag = cluster.members.iter().filter_map(|member| member.live.as_ref()?.lag_s).max();
     json!({
         "ClusterName": fleet::name(cluster),
@@ -132,7 +175,7 @@ pub fn info(cluster: &pb::Cluster) -> Value {
         "ClusterDomain": cluster.tags.get("domain").map_or("", String::as_str),
         "CountInstances": cluster.members.len(),
         "HeuristicLag": lag.unwrap_or_default(),
-        "HasAutomatedMasterRecovery": enabled,
+        "HasAutomatedMasterRecovery": enabled && !is_filtered_out,
         "HasAutomatedIntermediateMasterRecovery": enabled,
     })
 }

@@ -1,6 +1,8 @@
 //! Clusters and servers by the names that scripts give: an alias, `HOST:PORT`, or a host alone. orchestrator takes any part of a host
 //! name; here its beginning up to a dot is enough, and `db1` never means `db10`.
 
+use regex::Regex;
+
 use super::group::{Failed, Group, ask};
 use crate::{model::address::Address, proto::v1 as pb};
 
@@ -78,6 +80,11 @@ pub fn member(cluster: &pb::Cluster, name: &str) -> Option<usize> {
     let mut called = members.filter(|(_, member)| begins(member));
     let found = exact.or_else(|| called.next().filter(|_| called.next().is_none()));
     found.map(|(at, _)| at)
+}
+
+/// Compiles the parameter `pattern`. An empty pattern matches every server.
+pub fn pattern(text: &str) -> Result<Regex, Failed> {
+    Regex::new(text).map_err(|_| Failed::invalid(format!("`{text}` is no regular expression")))
 }
 
 /// What orchestrator calls a cluster: its primary.

@@ -8,7 +8,7 @@ use tonic::{
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
 
-use crate::proto::v1 as pb;
+use crate::proto::{Effect, v1 as pb};
 
 /// Why there is no answer of the kind that was asked for.
 #[derive(Debug, Clone, PartialEq)]
@@ -89,18 +89,21 @@ calls! {
         ListRecoveries(ListRecoveriesRequest) -> ListRecoveriesResponse;
         WaitRecovery(WaitRecoveryRequest) -> RecoveryRecord;
         Acknowledge(AcknowledgeRequest) -> AcknowledgeResponse;
+        GetPlan(GetPlanRequest) -> Plan;
         Failover(FailoverRequest) -> OperationResponse;
         Switchover(SwitchoverRequest) -> OperationResponse;
     }
     Operations {
         SetRecoveries(SetRecoveriesRequest) -> Changed;
         SetDowntime(SetDowntimeRequest) -> Changed;
+        SetServerLock(SetServerLockRequest) -> Changed;
         SetPromotionRule(SetPromotionRuleRequest) -> Changed;
         SetTag(SetTagRequest) -> Changed;
         GetSettings(GetSettingsRequest) -> Settings;
     }
     Policy {
         GetPolicy(GetPolicyRequest) -> PolicyDocument;
+        GetClusterPolicy(GetClusterPolicyRequest) -> ClusterPolicyDocument;
     }
     Nodes {
         Status(StatusRequest) -> GroupStatus;
@@ -111,14 +114,15 @@ calls! {
     }
     Arrange {
         Arrange(ArrangeRequest) -> Operation;
+        ListErrant(ListErrantRequest) -> ListErrantResponse;
+        GetBinlogPositions(GetBinlogPositionsRequest) -> GetBinlogPositionsResponse;
         WaitOperation(WaitOperationRequest) -> Operation;
     }
 }
 
 /// Whether a call changes nothing.
 pub fn reads(path: &str) -> bool {
-    let method = path.rsplit('/').next().unwrap_or_default();
-    ["Get", "List", "Wait", "Status"].iter().any(|word| method.starts_with(word))
+    Effect::of(path) == Some(Effect::Read)
 }
 
 /// Asks one.

@@ -14,7 +14,7 @@ use crate::proto::v1 as pb;
 /// Entries of one page.
 const PAGE: usize = 20;
 /// Most recoveries that a node tells at once.
-const RECOVERIES_MAX: u32 = 1_000;
+pub const RECOVERIES_MAX: u32 = 1_000;
 /// Most events that a node tells at once.
 const EVENTS_MAX: usize = 10_000;
 
@@ -29,7 +29,7 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         ("audit", ["instance", host, port]) => audit(group, &format!("{host}:{port}"), "0").await,
         ("audit", ["instance", host, port, page]) => audit(group, &format!("{host}:{port}"), page).await,
         ("audit-recovery" | "audit-failure-detection", ["id" | "uid", id]) => {
-            recoveries(group, "", "0", |record| record.id.to_string() == *id).await
+            recoveries(group, "", "0", |record| record.id.to_string() == *id && wanted(record)).await
         }
         ("audit-recovery" | "audit-failure-detection", []) => recoveries(group, "", "0", wanted).await,
         ("audit-recovery" | "audit-failure-detection", [page]) => recoveries(group, "", page, wanted).await,

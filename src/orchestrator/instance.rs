@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::fleet;
 use crate::{
-    model::{address::Address, civil},
+    model::{address::Address, civil, filters::ALIAS_TAG},
     proto::v1 as pb,
 };
 
@@ -109,7 +109,7 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
     let mut instance = json!({
         "Key": key(&member.address),
         "MasterKey": key(&member.source),
-        "InstanceAlias": "",
+        "InstanceAlias": member.tags.get(ALIAS_TAG).map_or("", String::as_str),
         "Uptime": live.uptime_s.unwrap_or_default(),
         "ServerID": member.server_id,
         "ServerUUID": if is_mariadb { "" } else { member.server.as_str() },
@@ -236,7 +236,8 @@ fn null_int(number: Option<u64>) -> Value {
     json!({ "Int64": number.unwrap_or_default(), "Valid": number.is_some() })
 }
 
-fn coordinates(text: &str) -> Value {
+/// Returns `BINLOG:POSITION` as orchestrator's object.
+pub fn coordinates(text: &str) -> Value {
     let (binlog, position) = text.rsplit_once(':').unwrap_or_default();
     json!({ "LogFile": binlog, "LogPos": position.parse::<u64>().unwrap_or_default(), "Type": 0 })
 }

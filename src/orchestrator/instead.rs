@@ -1,7 +1,5 @@
 //! Words that have no meaning here: what is needless is said to be done, and of the others it is said what to do instead.
 
-use serde_json::json;
-
 use super::{
     asked::Asked,
     done::{Answer, Told},
@@ -9,22 +7,11 @@ use super::{
 };
 use crate::model::near::near;
 
-/// Nothing has to be done for these: scripts go on.
+/// The result of these always holds here, so they succeed.
 const NEEDLESS: &[(&str, &str)] = &[
     ("hostname-resolve-cache", "names are resolved anew on each dial: there is no cache"),
     ("reset-hostname-resolve-cache", "names are resolved anew on each dial: there is no cache"),
     ("reload-cluster-alias", "an alias holds at once"),
-    ("raft-snapshot", "nodes keep their logs short by themselves"),
-    ("snapshot-topologies", "every change is in the audit trail: `quorate events`"),
-    (
-        "submit-masters-to-kv-stores",
-        "stores that policy names are kept right by themselves (docs/publishing.md)",
-    ),
-    (
-        "automated-recovery-filters",
-        "every cluster is recovered, but for those of `quorate recoveries-enabled off --cluster`",
-    ),
-    ("replication-analysis-changelog", "`quorate events --kind verdict` tells who saw what and when"),
 ];
 
 /// These do nothing, and their callers learn it.
@@ -48,8 +35,11 @@ const INSTEAD: &[(&str, &str)] = &[
     ("raft-follower-health-report", "nodes hear of each other by themselves: `quorate nodes status`"),
     (
         "reload-configuration",
-        "policy holds at once (`quorate policy set`); a node reads its file when it starts",
+        "policy holds at once (`quorate policy set`); a node reloads its hooks and roles on SIGHUP",
     ),
+    ("raft-snapshot", "nodes compact their logs automatically; `quorate nodes backup` saves the state"),
+    ("snapshot-topologies", "no snapshots are kept: `quorate events` lists every change"),
+    ("replication-analysis-changelog", "`quorate events --kind verdict` lists what each node saw and when"),
     ("headers", "this port does not repeat what it is sent"),
 ];
 
@@ -64,22 +54,31 @@ const KINDS: &[(&[&str], &str)] = &[
 
 /// Whether orchestrator had this word, and it has no meaning here.
 pub fn is_word(word: &str) -> bool {
-    let kinds = || KINDS.iter().any(|(begins, _)| begins.iter().any(|begin| word.starts_with(begin)));
-    NEEDLESS.iter().chain(INSTEAD).any(|(known, _)| *known == word) || kinds()
+    NEEDLESS.iter().any(|(known, _)| *known == word) || is_unsupported(word)
 }
 
-/// Answers those; `None` for words that nobody knows.
+/// Answers the endpoints whose result always holds; returns `None` for others.
 pub fn answer(asked: &Asked) -> Option<Told> {
-    let word = asked.word.as_str();
-    if let Some((_, why)) = NEEDLESS.iter().find(|(known, _)| *known == word) {
-        // Its callers go through a list.
-        let details = if word == "submit-masters-to-kv-stores" { json!([]) } else { json!(why) };
-        return Some(Answer::done(format!("needless: {why}"), details));
-    }
+    let (_, why) = NEEDLESS.iter().find(|(known, _)| *known == asked.word)?;
+    Some(match asked.parts.first() {
+        Some(part) => {
+            Err(Failed::invalid(format!("{} takes no argument, but `{part}` was given", asked.word)))
+        }
+        None => Answer::done(format!("needless: {why}"), *why),
+    })
+}
+
+/// Returns whether an endpoint of orchestrator is always refused here.
+pub fn is_unsupported(word: &str) -> bool {
+    unsupported(word).is_some()
+}
+
+/// Returns the refusal of such an endpoint, which says what to do instead.
+pub fn unsupported(word: &str) -> Option<Failed> {
     let kinds = KINDS.iter().filter(|(begins, _)| begins.iter().any(|begin| word.starts_with(begin)));
     let known = INSTEAD.iter().filter(|(known, _)| *known == word);
     let why = known.map(|(_, why)| *why).chain(kinds.map(|(_, why)| *why)).next()?;
-    Some(Err(Failed::new("UNIMPLEMENTED", format!("{word} has no meaning here: {why}"))))
+    Some(Failed::new("UNIMPLEMENTED", format!("{word} has no meaning here: {why}")))
 }
 
 /// Words with their parts, as they are written: for those who write them otherwise.
@@ -99,6 +98,7 @@ const FORMS: &[&str] = &[
     "detach-replica/HOST/PORT",
     "discover/HOST/PORT",
     "end-downtime/HOST/PORT",
+    "end-maintenance/HOST/PORT",
     "force-master-failover/CLUSTER",
     "force-master-takeover/CLUSTER/HOST/PORT",
     "forget/HOST/PORT",
@@ -107,6 +107,7 @@ const FORMS: &[&str] = &[
     "graceful-master-takeover-auto/CLUSTER/HOST/PORT",
     "instance/HOST/PORT",
     "instance-replicas/HOST/PORT",
+    "make-master/HOST/PORT",
     "master/CLUSTER",
     "masters",
     "move-up/HOST/PORT",

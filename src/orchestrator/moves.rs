@@ -10,7 +10,7 @@ use super::{
 };
 use crate::proto::v1::{
     self as pb,
-    arrange_request::{Below, Edge, Replicas, SemiSync, Servers, Tend, Tree, Wish, tend::Want},
+    arrange_request::{Below, Replicas, SemiSync, Servers, Tend, Wish, tend::Want},
 };
 
 /// Answers those; `None` for other words.
@@ -22,12 +22,14 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
             "relocate" | "move-below" | "move-gtid" | "match" | "move-equivalent" | "repoint",
             [host, port, below, its_port],
         ) => relocate(group, (host, port), (below, its_port)).await,
-        ("relocate-replicas" | "move-replicas-gtid" | "match-replicas", [host, port, below, its_port]) => {
-            relocate_replicas(group, (host, port), (below, its_port), pattern).await
-        }
+        (
+            "relocate-replicas" | "move-replicas-gtid" | "match-replicas" | "repoint-replicas",
+            [host, port, below, its_port],
+        ) => relocate_replicas(group, (host, port), (below, its_port), pattern).await,
+        ("get-candidate-replica", [host, port]) => candidate(group, host, port).await,
         (word, [host, port, more @ ..]) if of_one(word, more).is_some() => {
             let wish = of_one(word, more)?;
-            change(group, (host, port), &wish).await
+            change(group, (host, port), &wish, pattern).await
         }
         _ => return None,
     };
@@ -42,7 +44,7 @@ enum One {
     Up,
     /// That its replicas do.
     ReplicasUp,
-    /// That its replicas follow it, as they do.
+    /// That its replicas reconnect to it.
     Repoint,
     /// That its best replica stands above the others.
     Regroup,
@@ -60,7 +62,7 @@ fn of_one(word: &str, more: &[&str]) -> Option<One> {
     let wish = match (word, more) {
         ("start-replica", []) => One::Tend(Want::Replicate(true)),
         ("stop-replica" | "stop-replica-nice", []) => One::Tend(Want::Replicate(false)),
-        ("restart-replica", []) => One::Tend(Want::Restart(true)),
+        ("restart-replica" | "repoint" | "rematch", []) => One::Tend(Want::Restart(true)),
         ("skip-query", []) => One::Tend(Want::Skip(true)),
         ("set-read-only", []) => One::Tend(Want::ReadOnly(true)),
         ("set-writeable", []) => One::Tend(Want::ReadOnly(false)),
@@ -92,7 +94,7 @@ fn of_one(word: &str, more: &[&str]) -> Option<One> {
     Some(wish)
 }
 
-async fn change(group: &dyn Group, who: (&str, &str), wish: &One) -> Told {
+async fn change(group: &dyn Group, who: (&str, &str), wish: &One, pattern: &str) -> Told {
     let server = fleet::server(group, who.0, who.1).await?;
     let address = server.address().to_owned();
     is_new(&server, wish)?;
@@ -107,25 +109,30 @@ async fn change(group: &dyn Group, who: (&str, &str), wish: &One) -> Told {
         One::Apart(true) => Wish::Detach(itself()),
         One::Apart(false) => Wish::Attach(itself()),
         One::ReplicasUp => {
-            return many(group, Wish::Up(Servers { servers: replicas(&server) })).await;
+            let servers = replicas(&server, pattern)?;
+            return if servers.is_empty() {
+                none_moved()
+            } else {
+                many(group, Wish::Up(Servers { servers })).await
+            };
         }
-        One::Repoint => {
-            let edge = |server| Edge { server, source: address.clone() };
-            let edges = replicas(&server).into_iter().map(edge).collect();
-            return many(group, Wish::Tree(Tree { edges, cluster: String::new() })).await;
-        }
-        One::Regroup => return regroup(group, &address).await,
+        One::Repoint => return reconnect(group, replicas(&server, pattern)?).await,
+        One::Regroup => return regroup(group, &server).await,
         One::Siblings => return take_siblings(group, &server).await,
         One::Swap if server.member().source == server.cluster.primary => {
             return super::roles::take_over_from(group, &server).await;
         }
         One::Swap => Wish::Swap(address.clone()),
         // Scripts say this to each server in turn: it must not take the primary's protection away.
-        One::SemiSync(_) if !is_primary => {
+        One::SemiSync(on) if !is_primary => {
+            let is_on = server.member().live.as_ref().is_some_and(|live| live.semi_sync_source == Some(true));
             let why = format!(
-                "needless: {address} is not the primary; that side is switched when a server is promoted"
+                "{address} is not the primary; the source side of semi-sync is switched when a server is promoted"
             );
-            return Answer::done(why, super::clusters::one(&server));
+            return match *on == is_on {
+                true => Answer::done(format!("needless: {why}"), super::clusters::one(&server)),
+                false => Err(Failed::invalid(why)),
+            };
         }
         One::SemiSync(on) => {
             let durability = server.cluster.durability.as_ref();
@@ -163,8 +170,28 @@ fn is_new(server: &Server, wish: &One) -> Result<(), Failed> {
     Err(Failed::invalid(why))
 }
 
-fn replicas(server: &Server) -> Vec<String> {
-    server.replicas().map(|replica| replica.address.clone()).collect()
+/// Returns the addresses of a server's replicas that match a regular expression.
+fn replicas(server: &Server, pattern: &str) -> Result<Vec<String>, Failed> {
+    let pattern = fleet::pattern(pattern)?;
+    Ok(server
+        .replicas()
+        .map(|replica| replica.address.clone())
+        .filter(|address| pattern.is_match(address))
+        .collect())
+}
+
+fn none_moved() -> Told {
+    Answer::done("Moved 0 replicas", Vec::<serde_json::Value>::new())
+}
+
+/// Restarts replication on each server.
+async fn reconnect(group: &dyn Group, servers: Vec<String>) -> Told {
+    let mut repointed = Vec::new();
+    for server in servers {
+        fulfil(group, Wish::Tend(Tend { server: server.clone(), want: Some(Want::Restart(true)) })).await?;
+        repointed.push(as_now(group, &server).await?);
+    }
+    Answer::done(format!("Repointed {} replicas", repointed.len()), repointed)
 }
 
 fn below(servers: Vec<String>, target: &str) -> Wish {
@@ -189,11 +216,16 @@ pub async fn plan_below(group: &dyn Group, server: &str, target: &str) -> Result
 async fn relocate_replicas(group: &dyn Group, of: (&str, &str), target: (&str, &str), pattern: &str) -> Told {
     let server = fleet::server(group, of.0, of.1).await?;
     let target = fleet::server(group, target.0, target.1).await?;
-    if server.replicas().all(|replica| replica.address == target.address()) {
-        return Answer::done("Moved 0 replicas", Vec::<serde_json::Value>::new());
+    let mut servers = replicas(&server, pattern)?;
+    servers.retain(|replica| replica != target.address());
+    if servers.is_empty() {
+        return none_moved();
     }
     let (of, target) = (server.address().to_owned(), target.address().to_owned());
-    many(group, Wish::Replicas(Replicas { of, target, matching: simple(pattern)? })).await
+    match pattern {
+        "" => many(group, Wish::Replicas(Replicas { of, target, matching: String::new() })).await,
+        _ => many(group, below(servers, &target)).await,
+    }
 }
 
 async fn take_siblings(group: &dyn Group, server: &Server) -> Told {
@@ -210,10 +242,40 @@ async fn take_siblings(group: &dyn Group, server: &Server) -> Told {
     Answer::done(format!("Took {count} siblings of {address}"), as_now(group, address).await?)
 }
 
-async fn regroup(group: &dyn Group, address: &str) -> Told {
-    let done = fulfil(group, Wish::Regroup(address.to_owned())).await?;
-    let above = done.jobs.iter().map(|job| job.to.as_str()).find(|to| !to.is_empty() && *to != address);
-    Answer::done(format!("promoted replica: {}", above.unwrap_or_default()), above.map(instance::key))
+/// Returns the replica that a regrouping puts above the others: the target of its moves, or else the only replica.
+fn regrouped_below(server: &Server, operation: &pb::Operation) -> Result<String, Failed> {
+    let mut targets = operation.jobs.iter().map(|job| &job.to);
+    let above = targets.find(|to| !to.is_empty() && *to != server.address());
+    let above = above.or_else(|| server.replicas().next().map(|replica| &replica.address));
+    above.cloned().ok_or_else(|| Failed::invalid(format!("{} has no replicas", server.address())))
+}
+
+async fn regroup(group: &dyn Group, server: &Server) -> Told {
+    let above = regrouped_below(server, &fulfil(group, Wish::Regroup(server.address().to_owned())).await?)?;
+    Answer::done(format!("promoted replica: {above}"), instance::key(&above))
+}
+
+/// Names the replica that would replace a server.
+async fn candidate(group: &dyn Group, host: &str, port: &str) -> Told {
+    let server = fleet::server(group, host, port).await?;
+    let best = if server.address() == server.cluster.primary {
+        ask(group, pb::GetPlanRequest { cluster: server.cluster.cluster.clone(), stale: false })
+            .await?
+            .new_primary
+    } else {
+        let wish = Some(Wish::Regroup(server.address().to_owned()));
+        regrouped_below(
+            &server,
+            &ask(group, pb::ArrangeRequest { wish, validate_only: true, ..Default::default() }).await?,
+        )?
+    };
+    match best.as_str() {
+        "" => Err(Failed::unknown(format!(
+            "no replica of {} can be promoted; `quorate plan` says why",
+            server.address()
+        ))),
+        best => Answer::plain(instance::key(best)),
+    }
 }
 
 /// Moves several; scripts read who was moved.
@@ -223,35 +285,4 @@ async fn many(group: &dyn Group, wish: Wish) -> Told {
     let is_moved = |member: &&pb::Member| done.jobs.iter().any(|job| job.server == member.address);
     let moved = instance::list(&cluster, cluster.members.iter().filter(is_moved));
     Answer::done(format!("Moved {} replicas", moved.len()), moved)
-}
-
-/// A regular expression as a pattern in which `*` stands for anything.
-fn simple(pattern: &str) -> Result<String, Failed> {
-    let plain = pattern.trim_start_matches('^').trim_end_matches('$').replace("\\.", ".").replace(".*", "*");
-    if plain.contains(['\\', '[', ']', '(', ')', '|', '+', '?', '{', '}', '^', '$']) {
-        let text =
-            format!("`{pattern}`: of regular expressions only `.*`, `\\.`, `^` and `$` are understood here");
-        return Err(Failed::invalid(text));
-    }
-    let open = |bound: bool| if bound || plain.is_empty() { "" } else { "*" };
-    Ok(format!("{}{plain}{}", open(pattern.starts_with('^')), open(pattern.ends_with('$'))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn simple_regular_expressions_are_understood() {
-        for (pattern, simpler) in [
-            ("", Some("")),
-            ("eu", Some("*eu*")),
-            ("^db-.*\\.example", Some("db-*.example*")),
-            ("^db1:3306$", Some("db1:3306")),
-            ("db[12]", None),
-            ("db\\d", None),
-        ] {
-            assert_eq!(simple(pattern).ok().as_deref(), simpler, "{pattern}");
-        }
-    }
 }

@@ -18,7 +18,10 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
     let told = match (word, &parts[..]) {
         ("lb-check" | "_ping", []) => Answer::plain("OK"),
         ("leader-check", []) => leader_check(group, NOT_FOUND).await,
-        ("leader-check", [code]) => leader_check(group, code.parse().unwrap_or(NOT_FOUND)).await,
+        ("leader-check", [code]) => match code.parse() {
+            Ok(status @ 200..=599) => leader_check(group, status).await,
+            _ => Err(Failed::invalid(format!("`{code}` is no HTTP status"))),
+        },
         ("routed-leader-check", []) => routed(group).await,
         ("health" | "status", []) => health(group).await,
         ("raft-state", []) => here(group).await.and_then(|status| Answer::plain(state(&status))),

@@ -4,11 +4,14 @@ use super::{
     asked::Asked,
     done::{Answer, Told},
     fleet::{self, Server},
-    group::{Group, ask},
-    history, instance,
-    wait::{as_now, changed},
+    group::{Failed, Group, ask},
+    history, instance, policy,
+    wait::{as_now, changed, fulfil},
 };
-use crate::proto::v1::{self as pb, Waiver};
+use crate::proto::v1::{
+    self as pb, Waiver,
+    arrange_request::{Replicas, Servers, Wish},
+};
 
 /// Answers those; `None` for other words.
 pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
@@ -20,30 +23,68 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         return None;
     }
     let pair = |host: &str, port: &str| format!("{host}:{port}");
-    let (cluster, to) = match parts[..] {
-        [host, port] if word == "make-master" => (pair(host, port), pair(host, port)),
-        [hint] => (hint.to_owned(), String::new()),
-        [host, port] => (pair(host, port), String::new()),
-        [hint, host, port] => (hint.to_owned(), pair(host, port)),
-        [host, port, its_host, its_port] => (pair(host, port), pair(its_host, its_port)),
+    let (cluster, to) = match (word, &parts[..]) {
+        ("make-master", [host, port]) => (pair(host, port), pair(host, port)),
+        ("make-master", _) | ("force-master-takeover", [_] | [_, _]) => return None,
+        (_, [hint]) => ((*hint).to_owned(), String::new()),
+        (_, [host, port]) => (pair(host, port), String::new()),
+        (_, [hint, host, port]) => ((*hint).to_owned(), pair(host, port)),
+        (_, [host, port, its_host, its_port]) => (pair(host, port), pair(its_host, its_port)),
         _ => return None,
     };
-    let waived: &[Waiver] = match recover {
-        // Whoever recovers by hand has seen the block.
-        true => &[Waiver::Block],
-        false => &[Waiver::Block, Waiver::Disabled, Waiver::Verdict],
-    };
+    if recover {
+        let skip_hooks = word == "recover-lite" || asked.said("skipProcesses") == "true";
+        return Some(recover_server(group, &cluster, &to, skip_hooks).await);
+    }
     if word == "graceful-master-takeover" && to.is_empty() {
         return Some(only_replica(group, &cluster).await);
     }
     Some(match planned || word == "make-master" {
         true => switchover(group, &cluster, &to).await,
-        false => failover(group, (&cluster, &to), waived, recover).await,
+        false => {
+            failover(group, (&cluster, &to), &[Waiver::Block, Waiver::Disabled, Waiver::Verdict], false).await
+        }
     })
 }
 
+/// Repairs the failure of one server on an operator's request, also where automatic recovery is off or blocked.
+async fn recover_server(group: &dyn Group, failed: &str, to: &str, skip_hooks: bool) -> Told {
+    let cluster = fleet::cluster(group, failed).await?;
+    let member = fleet::member(&cluster, failed).map(|at| &cluster.members[at]);
+    if let Some(source) = member.filter(|member| member.server != cluster.primary_server) {
+        return recover_source(group, &cluster, source, to).await;
+    }
+    if skip_hooks && policy::has_hooks(&policy::read(group, &cluster.cluster).await?) {
+        return Err(Failed::invalid(
+            "a failover always runs the hooks in the policy: use `recover`, or remove the hooks first",
+        ));
+    }
+    failover(group, (failed, to), &[Waiver::Block, Waiver::Disabled], true).await
+}
+
+/// Moves the replicas of a dead intermediate source.
+async fn recover_source(group: &dyn Group, cluster: &pb::Cluster, source: &pb::Member, to: &str) -> Told {
+    let of = source.address.clone();
+    if instance::is_fresh(source) || fleet::replicas(cluster, source).next().is_none() {
+        return Err(Failed::invalid(format!(
+            "Recovery not attempted: {of} is neither the primary nor a dead intermediate source"
+        )));
+    }
+    let wish = match to {
+        "" => Wish::Drain(Servers { servers: vec![of.clone()] }),
+        to => {
+            let target = fleet::server_at(group, to).await?.address().to_owned();
+            Wish::Replicas(Replicas { of: of.clone(), target, matching: String::new() })
+        }
+    };
+    let done = fulfil(group, wish).await?;
+    let successor = done.jobs.iter().find(|job| !job.to.is_empty());
+    let successor = successor.ok_or_else(|| Failed::invalid(format!("no replica of {of} was moved")))?;
+    Answer::done(format!("Recovery executed on {of}"), instance::key(&successor.to))
+}
+
 /// The id of the cluster that is meant, and the address of the wished primary.
-async fn resolved(group: &dyn Group, cluster: &str, to: &str) -> Result<(String, String), super::Failed> {
+async fn resolved(group: &dyn Group, cluster: &str, to: &str) -> Result<(String, String), Failed> {
     let cluster = fleet::cluster(group, cluster).await?.cluster;
     let to = match to {
         "" => String::new(),
@@ -61,7 +102,7 @@ async fn only_replica(group: &dyn Group, cluster: &str) -> Told {
         .unwrap_or_default();
     match replicas[..] {
         [only] => switchover(group, cluster, only).await,
-        _ => Err(super::Failed::invalid(format!(
+        _ => Err(Failed::invalid(format!(
             "GracefulMasterTakeover: target instance not indicated, and {} has {} replicas: name one, or let \
              graceful-master-takeover-auto choose",
             found.primary,
@@ -71,7 +112,7 @@ async fn only_replica(group: &dyn Group, cluster: &str) -> Told {
 }
 
 /// What orchestrator refuses, in the words that scripts look for. `quorate switchover --to` crosses regions when asked to; this never did.
-async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Result<(), super::Failed> {
+async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Result<(), Failed> {
     let Some(primary) = cluster.members.iter().find(|member| member.server == cluster.primary_server) else {
         return Ok(());
     };
@@ -91,10 +132,10 @@ async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Re
         }
         Some(_) => return Ok(()),
     };
-    Err(super::Failed::invalid(why))
+    Err(Failed::invalid(why))
 }
 
-async fn crosses_regions(group: &dyn Group) -> Result<bool, super::Failed> {
+async fn crosses_regions(group: &dyn Group) -> Result<bool, Failed> {
     let policy = ask(group, pb::GetPolicyRequest::default()).await?;
     Ok(policy.settings.iter().any(|setting| setting.key == "allow_other_region" && setting.value == "true"))
 }

@@ -8,7 +8,9 @@ use super::{
     done::{Answer, Told},
     fleet,
     group::{Failed, Group, ask},
-    instance::{key, now_ms, timestamp},
+    history::RECOVERIES_MAX,
+    instance::{self, key, now_ms, timestamp},
+    wait,
 };
 use crate::proto::v1::{self as pb, acknowledge_request::Scope};
 
@@ -16,17 +18,13 @@ use crate::proto::v1::{self as pb, acknowledge_request::Scope};
 const PAUSE: &str = "10m";
 /// How long a promotion rule holds: orchestrator's scripts set theirs again and again.
 const RULE_MS: u64 = 3_600_000;
-/// What tells a maintenance from other downtimes.
-const MAINTENANCE: &str = "maintenance: ";
 
 /// Answers those; `None` for other words.
 pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
     let (word, parts) = asked.route();
     let told = match (word, &parts[..]) {
         ("discover" | "async-discover", [host, port]) => discover(group, host, port).await,
-        ("refresh", [host, port]) => fleet::server(group, host, port).await.and_then(|server| {
-            Answer::done(format!("Instance refreshed: {}", server.address()), key(server.address()))
-        }),
+        ("refresh", [host, port]) => refresh(group, host, port).await,
         ("forget", [host, port]) => forget(group, host, port).await,
         ("forget-cluster", [hint]) => forget_cluster(group, hint).await,
         ("set-cluster-alias", [cluster]) => set_alias(group, cluster, asked.said("alias")).await,
@@ -36,16 +34,7 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         ("begin-downtime", [host, port, owner, reason, duration]) => {
             pause(group, (host, port), (owner, reason), duration).await
         }
-        ("end-downtime", [host, port]) => end_pause(group, host, port, "").await,
-        ("begin-maintenance", [host, port, owner, reason]) => {
-            pause(group, (host, port), (owner, &format!("{MAINTENANCE}{reason}")), PAUSE).await
-        }
-        ("end-maintenance", [host, port]) => end_pause(group, host, port, MAINTENANCE).await,
-        ("in-maintenance", [host, port]) => fleet::server(group, host, port).await.and_then(|server| {
-            let locked = why(server.member()).starts_with(MAINTENANCE);
-            Answer::done(locked.to_string(), if locked { server.address() } else { "" })
-        }),
-        ("maintenance", []) => maintenance(group).await,
+        ("end-downtime", [host, port]) => end_downtime(group, host, port).await,
         ("register-candidate", [host, port, rule]) => register(group, (host, port), rule).await,
         ("bulk-promotion-rules", []) => rules(group).await,
         ("ack-recovery", ["cluster", hint] | ["cluster", "alias", hint]) => {
@@ -57,13 +46,7 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
                 Err(unknown) => Err(unknown),
             }
         }
-        ("ack-recovery", ["instance", host, port]) => match fleet::server(group, host, port).await {
-            Ok(server) => {
-                let cluster = server.cluster.cluster.clone();
-                acknowledge(group, Scope::Cluster(cluster), asked, key(server.address())).await
-            }
-            Err(unknown) => Err(unknown),
-        },
+        ("ack-recovery", ["instance", host, port]) => acknowledge_server(group, (host, port), asked).await,
         ("ack-recovery", [id] | ["uid", id]) => match id.parse() {
             Ok(number) => acknowledge(group, Scope::Recovery(number), asked, json!(id)).await,
             Err(_) => Err(Failed::invalid(format!("`{id}` is no number of a recovery"))),
@@ -117,8 +100,7 @@ async fn set_alias(group: &dyn Group, cluster: &str, alias: &str) -> Told {
 }
 
 async fn pause(group: &dyn Group, who: (&str, &str), (by, why): (&str, &str), duration: &str) -> Told {
-    let for_ms = milliseconds(duration)
-        .ok_or_else(|| Failed::invalid(format!("`{duration}`: write 59s, 59m, 23h, 6d or 4w")))?;
+    let for_ms = duration_ms(duration)?;
     let server = fleet::server(group, who.0, who.1).await?;
     let address = server.address();
     let (by, why) = (by.to_owned(), why.to_owned());
@@ -127,29 +109,30 @@ async fn pause(group: &dyn Group, who: (&str, &str), (by, why): (&str, &str), du
     Answer::done(format!("Downtime begun: {address}"), key(address))
 }
 
-async fn end_pause(group: &dyn Group, host: &str, port: &str, only: &str) -> Told {
+async fn end_downtime(group: &dyn Group, host: &str, port: &str) -> Told {
     let server = fleet::server(group, host, port).await?;
     let address = server.address();
-    if server.member().downtime.is_some() && why(server.member()).starts_with(only) {
+    if server.member().downtime.is_some() {
         ask(group, pb::SetDowntimeRequest { server: address.to_owned(), ..Default::default() }).await?;
+        return Answer::done(format!("Downtime ended: {address}"), key(address));
     }
-    Answer::done(format!("Downtime ended: {address}"), key(address))
+    match instance::downtime(&server.cluster, server.member()) {
+        Some(_) => Err(Failed::invalid(format!(
+            "{address} counts as lost-in-recovery until it rejoins its cluster or is forgotten"
+        ))),
+        None => Answer::done(format!("{address} had no downtime"), key(address)),
+    }
 }
 
-fn why(member: &pb::Member) -> &str {
-    member.downtime.as_ref().map_or("", |downtime| &downtime.why)
-}
-
-async fn maintenance(group: &dyn Group) -> Told {
-    let settings = ask(group, pb::GetSettingsRequest::default()).await?;
-    let each = settings.downtimes.iter().filter_map(|paused| {
-        let pause = paused.pause.as_ref()?;
-        let reason = pause.why.strip_prefix(MAINTENANCE)?;
-        Some(json!({
-            "Key": key(&paused.address), "IsActive": true, "Owner": pause.by, "Reason": reason,
-        }))
-    });
-    Answer::plain(each.collect::<Vec<_>>())
+/// Waits for the next probe of the server.
+async fn refresh(group: &dyn Group, host: &str, port: &str) -> Told {
+    let server = fleet::server(group, host, port).await?;
+    let address = server.address();
+    wait::seen(group, &server.cluster.cluster, &[address]).await?;
+    match instance::is_fresh(fleet::server_at(group, address).await?.member()) {
+        true => Answer::done(format!("Instance refreshed: {address}"), key(address)),
+        false => Err(Failed::new("SERVER_UNREACHABLE", format!("{address} does not answer"))),
+    }
 }
 
 async fn register(group: &dyn Group, who: (&str, &str), rule: &str) -> Told {
@@ -180,6 +163,24 @@ async fn acknowledge(group: &dyn Group, scope: Scope, asked: &Asked, details: Va
     Answer::done(format!("Acknowledged {} recoveries", done.acknowledged.len()), details)
 }
 
+/// Acknowledges the recoveries in which this server was the failed primary, and no others of its cluster.
+async fn acknowledge_server(group: &dyn Group, (host, port): (&str, &str), asked: &Asked) -> Told {
+    let server = fleet::server(group, host, port).await?;
+    let cluster = server.cluster.cluster.clone();
+    let request = pb::ListRecoveriesRequest { cluster, limit: RECOVERIES_MAX, ..Default::default() };
+    let mut open = ask(group, request).await?.recoveries;
+    open.retain(|record| record.old_primary == server.address() && record.acknowledged.is_none());
+    let mut count = 0;
+    for record in open {
+        let (scope, comment) = (Some(Scope::Recovery(record.id)), asked.said("comment").to_owned());
+        count += ask(group, pb::AcknowledgeRequest { scope, comment, ..Default::default() })
+            .await?
+            .acknowledged
+            .len();
+    }
+    Answer::done(format!("Acknowledged {count} recoveries"), key(server.address()))
+}
+
 async fn switch(group: &dyn Group, enabled: bool) -> Told {
     let word = if enabled { "enabled" } else { "disabled" };
     let why = format!("{}-global-recoveries", word.trim_end_matches('d'));
@@ -192,6 +193,12 @@ async fn check_switch(group: &dyn Group) -> Told {
     let enabled = settings.recoveries.is_none_or(|switch| switch.enabled);
     let word = if enabled { "enabled" } else { "disabled" };
     Answer::done(format!("Global recoveries {word}"), word)
+}
+
+/// Returns the duration of a downtime or maintenance; an empty text means the default.
+pub fn duration_ms(text: &str) -> Result<u64, Failed> {
+    milliseconds(if text.is_empty() { PAUSE } else { text })
+        .ok_or_else(|| Failed::invalid(format!("`{text}`: write 59s, 59m, 23h, 6d or 4w")))
 }
 
 /// `59s`, `59m`, `23h`, `6d`, `4w`; 0 is no time.

@@ -9,7 +9,7 @@ use super::{
     group::{Failed, Group, ask},
     instance::{self, is_fresh, key},
 };
-use crate::proto::v1 as pb;
+use crate::{model::filters::ALIAS_TAG, proto::v1 as pb};
 
 /// What the tag of a pool begins with.
 const POOL: &str = "pool:";
@@ -36,6 +36,7 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         ("untag-all", [name, value]) => untag(group, None, &Tag::read(&format!("{name}={value}"))).await,
         ("tagged", []) => tagged(group, said).await,
         ("submit-pool-instances", [pool]) => submit(group, pool, asked.said("instances")).await,
+        ("cluster-pool-instances", []) => all_pools(group).await,
         ("cluster-pool-instances", [hint]) => pools(group, hint, "").await,
         ("cluster-pool-instances", [hint, pool]) => pools(group, hint, pool).await,
         ("heuristic-cluster-pool-instances" | "heuristic-cluster-pool-lag", [hint]) => {
@@ -49,9 +50,9 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
     Some(told)
 }
 
-/// Tags of a server but for its pools, in order.
+/// Tags of a server but for its pools and its alias, in order.
 pub fn of(member: &pb::Member) -> Vec<(&str, &str)> {
-    let tags = member.tags.iter().filter(|(name, _)| !name.starts_with(POOL));
+    let tags = member.tags.iter().filter(|(name, _)| !name.starts_with(POOL) && *name != ALIAS_TAG);
     let mut tags: Vec<(&str, &str)> = tags.map(|(name, value)| (name.as_str(), value.as_str())).collect();
     tags.sort_unstable();
     tags
@@ -79,14 +80,33 @@ impl Tag {
     }
 
     fn fits(&self, member: &pb::Member) -> bool {
-        let has = member.tags.get(&self.name).is_some_and(|has| self.value.as_ref().is_none_or(|v| v == has));
-        has != self.without
+        match (member.tags.get(&self.name), &self.value) {
+            (Some(has), Some(value)) => (has == value) != self.without,
+            (None, Some(_)) => false,
+            (has, None) => has.is_some() != self.without,
+        }
+    }
+
+    fn check_named(&self) -> Result<(), Failed> {
+        match self.name.is_empty() {
+            true => Err(Failed::invalid("name a tag: NAME or NAME=VALUE")),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses a negation, which only a search understands.
+    fn check_plain(&self) -> Result<(), Failed> {
+        match self.without {
+            true => Err(Failed::invalid(format!("`~{}`: only `tagged` takes a negation", self.name))),
+            false => self.check_named(),
+        }
     }
 }
 
 async fn value(group: &dyn Group, who: (&str, &str), tag: &Tag) -> Told {
+    tag.check_plain()?;
     let server = fleet::server(group, who.0, who.1).await?;
-    match server.member().tags.get(&tag.name) {
+    match server.member().tags.get(&tag.name).filter(|_| tag.fits(server.member())) {
         Some(value) => Answer::plain(value.as_str()),
         None => Err(Failed::unknown(format!("tag {} not found for {}", tag.name, server.address()))),
     }
@@ -103,6 +123,7 @@ async fn set(group: &dyn Group, targets: Vec<String>, tag: &str, value: Option<&
 }
 
 async fn tag(group: &dyn Group, who: (&str, &str), tag: &Tag) -> Told {
+    tag.check_plain()?;
     let server = fleet::server(group, who.0, who.1).await?;
     let address = server.address();
     set(group, vec![address.to_owned()], &tag.name, Some(tag.value.as_deref().unwrap_or_default())).await?;
@@ -111,6 +132,7 @@ async fn tag(group: &dyn Group, who: (&str, &str), tag: &Tag) -> Told {
 
 /// Takes a tag away, of one server or of all that have it, with that value where one is given.
 async fn untag(group: &dyn Group, who: Option<(&str, &str)>, tag: &Tag) -> Told {
+    tag.check_plain()?;
     let clusters = match who {
         Some((host, port)) => vec![fleet::server(group, host, port).await?],
         None => Vec::new(),
@@ -134,6 +156,7 @@ fn having(clusters: &[pb::Cluster], tags: &[Tag]) -> Vec<String> {
 
 async fn tagged(group: &dyn Group, tags: &str) -> Told {
     let tags: Vec<Tag> = tags.split(',').map(Tag::read).collect();
+    tags.iter().try_for_each(Tag::check_named)?;
     let found = having(&fleet::all(group).await?, &tags);
     Answer::plain(found.iter().map(|address| key(address)).collect::<Vec<_>>())
 }
@@ -167,6 +190,19 @@ async fn pools(group: &dyn Group, hint: &str, only: &str) -> Told {
         }
     }
     Answer::done(format!("Read pool instances for cluster {}", fleet::name(&cluster)), pools)
+}
+
+/// Lists the members of all pools of all clusters.
+async fn all_pools(group: &dyn Group) -> Told {
+    let mut rows = Vec::new();
+    for cluster in fleet::all(group).await? {
+        let (name, alias) = (fleet::name(&cluster), fleet::alias(&cluster));
+        for member in &cluster.members {
+            let row = |pool| json!({ "ClusterName": name, "ClusterAlias": alias, "Pool": pool, "Key": key(&member.address) });
+            rows.extend(pools_of(member, "").map(row));
+        }
+    }
+    Answer::plain(rows)
 }
 
 /// Servers in a pool that answer, or the longest lag among them.

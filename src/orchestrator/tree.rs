@@ -54,13 +54,9 @@ fn branch(
         (_, true) => "  ".repeat(depth - 1) + "+ ",
         (_, false) => "  ".repeat(depth - 1) + "- ",
     };
-    let facts = facts(cluster, member);
     let told = match form {
-        Form::Tabulated => format!("|{}", facts.join("|")),
-        Form::Plain | Form::Tags => {
-            let facts: Vec<String> = facts.into_iter().filter(|fact| !fact.is_empty()).collect();
-            format!(" [{}]", facts.join(","))
-        }
+        Form::Tabulated => format!("|{}", facts(cluster, member).join("|")),
+        Form::Plain | Form::Tags => format!(" {}", status(cluster, member)),
     };
     let tags = match form {
         Form::Tags => format!(" [{}]", tags(member)),
@@ -72,6 +68,12 @@ fn branch(
             branch(cluster, replica, depth + 1, (form, ring), lines);
         }
     }
+}
+
+/// Returns the facts of one server in brackets.
+pub fn status(cluster: &pb::Cluster, member: &pb::Member) -> String {
+    let facts: Vec<String> = facts(cluster, member).into_iter().filter(|fact| !fact.is_empty()).collect();
+    format!("[{}]", facts.join(","))
 }
 
 fn tags(member: &pb::Member) -> String {

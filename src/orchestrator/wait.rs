@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::{
     fleet,
     group::{Failed, Group, ask},
-    instance::is_fresh,
+    instance::{Threads, is_fresh},
 };
 use crate::proto::v1::{self as pb, arrange_request::Wish};
 
@@ -17,6 +17,8 @@ use crate::proto::v1::{self as pb, arrange_request::Wish};
 const WAIT_MS: u32 = 20_000;
 /// How long a server may take to be looked at again; one that does not answer is told as it is.
 const SEEN_WITHIN: Duration = Duration::from_secs(3);
+/// The interval at which a replica's position is checked.
+const POSITION_INTERVAL: Duration = Duration::from_millis(250);
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// Has a wish fulfilled.
@@ -59,7 +61,7 @@ pub async fn changed(
 }
 
 /// Until these servers were looked at after this moment.
-async fn seen(group: &dyn Group, cluster: &str, servers: &[&str]) -> Result<(), Failed> {
+pub async fn seen(group: &dyn Group, cluster: &str, servers: &[&str]) -> Result<(), Failed> {
     let since = Instant::now();
     loop {
         let cluster = fleet::cluster(group, cluster).await?;
@@ -73,6 +75,34 @@ async fn seen(group: &dyn Group, cluster: &str, servers: &[&str]) -> Result<(), 
             return Ok(());
         }
         sleep(AGAIN).await;
+    }
+}
+
+/// Waits until a replica has applied its source's binlog up to `BINLOG:POSITION`, or stops replicating.
+pub async fn until_applied(group: &dyn Group, address: &str, wanted: &str) -> Result<(), Failed> {
+    let order = |text: &str| -> Option<(u64, u64)> {
+        let (binlog, position) = text.rsplit_once(':')?;
+        Some((binlog.rsplit_once('.')?.1.parse().ok()?, position.parse().ok()?))
+    };
+    let goal = order(wanted).ok_or_else(|| Failed::invalid(format!("`{wanted}`: write BINLOG:POSITION")))?;
+    loop {
+        let server = fleet::server_at(group, address).await?;
+        let member = server.member();
+        if member
+            .live
+            .as_ref()
+            .and_then(|live| order(&live.applied_up_to))
+            .is_some_and(|applied| applied >= goal)
+        {
+            return Ok(());
+        }
+        if !is_fresh(member) || Threads::of(member).sql != 1 {
+            return Err(Failed::new(
+                "NOT_SUCCEEDED",
+                format!("{address} has not reached {wanted} and is not replicating"),
+            ));
+        }
+        sleep(POSITION_INTERVAL).await;
     }
 }
 

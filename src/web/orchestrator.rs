@@ -16,7 +16,6 @@ use super::{Inside, call, site};
 use crate::{
     api::error_info,
     orchestrator::{self, Answer, Asked, Failed, Group, Raw},
-    rights::Role,
 };
 
 /// What every browser sends, in one of these or in its name.
@@ -76,7 +75,7 @@ impl Caller<'_> {
 #[tonic::async_trait]
 impl Group for Caller<'_> {
     async fn call(&self, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, Failed> {
-        let changes = Role::needed(path) > Some(Role::Viewer);
+        let changes = !orchestrator::reads(path);
         if changes {
             self.may_change()?;
         }

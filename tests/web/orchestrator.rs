@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate::core::replicated::Change;
+use quorate::core::replicated::{Change, state::DESIRED_STATE_LEVEL};
 use serde_json::{Value, json};
 
 use crate::{
@@ -118,6 +118,54 @@ async fn what_is_set_by_get_is_set() {
         ("forget/db1/3306", 500, "/Code", json!("ERROR")),
     ];
     check(&Fake::leading(Log::with_orders()), &cases).await;
+}
+
+#[tokio::test]
+async fn maintenance_is_a_lock_and_leaves_the_downtime_alone() {
+    let fake = Fake::leading(Log::with_orders());
+    fake.apply(Change::RaiseFeatureLevel { level: DESIRED_STATE_LEVEL });
+    let cases = [
+        ("begin-downtime/db3/3306/anna/disk/2h", 200, "/Code", json!("OK")),
+        ("begin-maintenance/db3/3306/anna/upgrade", 200, "/Code", json!("OK")),
+        ("begin-maintenance/db3/3306/ben/backup", 500, "/Code", json!("ERROR")),
+        ("in-maintenance/db3/3306", 200, "/Message", json!("true")),
+        ("maintenance", 200, "/0/Reason", json!("upgrade")),
+        ("end-maintenance/999999", 500, "/Code", json!("ERROR")),
+    ];
+    check(&fake, &cases).await;
+    let (http, _) = serve(&fake, Default::default()).await;
+    let moved = get(http, "/api/relocate/db3/3306/db1/3306").await;
+    assert!(moved.code == 500 && moved.body.contains("maintenance lock"), "{}", moved.body);
+    let id = get(http, "/api/maintenance").await.json()[0]["MaintenanceId"].clone();
+    let end = format!("end-maintenance/{id}");
+    let cases = [
+        (end.as_str(), 200, "/Details", id),
+        ("maintenance", 200, "", json!([])),
+        ("downtimed", 200, "/0/DowntimeReason", json!("disk")),
+    ];
+    check(&fake, &cases).await;
+}
+
+#[tokio::test]
+async fn what_would_be_ignored_is_refused() {
+    let fake = Fake::leading(Log::with_orders());
+    let cases = [
+        "relocate/db3/3306/db1/3306?noop=true",
+        "move-up/db3/3306?pattern=eu",
+        "purge-binary-logs/db1/3306/latest?force=true",
+        "tag/db2/3306/role/web?tag=role%3Dbackup",
+        "untag-all",
+        "audit-recovery?unacknowledged=yes",
+        "leader-check/soon",
+        "recover/db4/3306",
+        "force-master-takeover/db1/3306",
+        "enable-semi-sync-master/db4/3306",
+        "snapshot-topologies",
+        "submit-masters-to-kv-stores",
+    ];
+    check(&fake, &cases.map(|path| (path, 500, "/Code", json!("ERROR")))).await;
+    check(&fake, &[("move-up-replicas/db2/3306?pattern=nobody", 200, "/Details", json!([]))]).await;
+    assert!(fake.submitted.lock().unwrap().is_empty());
 }
 
 #[tokio::test]

@@ -31,15 +31,17 @@ commands! {
     "all-instances" "all-instances" Server;
     "api" "{path}" Json;
     "async-discover" "async-discover/{instance}" Server;
-    "begin-downtime" "begin-downtime/{instance}/{owner}/{reason}/{duration}" Key;
-    "begin-maintenance" "begin-maintenance/{instance}/{owner}/{reason}" Key;
+    "begin-downtime" "begin-downtime/{instance}/{owner}/{reason}/[duration]" Key;
+    "begin-maintenance" "begin-maintenance/{instance}/{owner}/{reason}?duration=[duration]" Key;
     "bulk-instances" "bulk-instances" Key;
+    "bulk-promotion-rules" "bulk-promotion-rules" Rules;
     "can-replicate-from" "can-replicate-from/{instance}/{destination}" IfTrue;
     "can-replicate-from-gtid" "can-replicate-from-gtid/{instance}/{destination}" IfTrue;
     "change-master-credentials" "change-master-credentials/{instance}" Server;
     "check-global-recoveries" "check-global-recoveries" Text;
+    "cluster-pool-instances" "cluster-pool-instances" Pools;
     "clusters" "clusters" Text;
-    "clusters-alias" "clusters-info" Aliases;
+    "clusters-alias" "clusters-info" Aliases(',');
     "delay-replication" "delay-replication/{instance}/{seconds}" Nothing;
     "detach-replica" "detach-replica/{instance}" Server;
     "detach-replica-master-host" "detach-replica-master-host/{instance}" Server;
@@ -54,12 +56,13 @@ commands! {
     "enable-semi-sync-replica" "enable-semi-sync-replica/{instance}" Server;
     "end-downtime" "end-downtime/{instance}" Key;
     "end-maintenance" "end-maintenance/{instance}" Key;
-    "find" "search?s={pattern}" Server;
+    "find" "find?pattern={pattern}" Server;
     "flush-binary-logs" "flush-binary-logs/{instance}" Server;
     "force-master-failover" "force-master-failover/{cluster}" Successor;
     "force-master-takeover" "force-master-takeover/{cluster}/{destination}" Successor;
     "forget" "forget/{instance}" Nothing;
     "forget-cluster" "forget-cluster/{cluster}" Nothing;
+    "get-candidate-replica" "get-candidate-replica/{instance}" Key;
     "get-cluster-heuristic-lag" "cluster-info/{cluster}" Field("/HeuristicLag");
     "graceful-master-takeover" "graceful-master-takeover/{cluster}/[destination]" Successor;
     "graceful-master-takeover-auto" "graceful-master-takeover-auto/{cluster}/[destination]" Successor;
@@ -67,21 +70,22 @@ commands! {
     "gtid-errant-reset-master" "gtid-errant-reset-master/{instance}" Server;
     "in-maintenance" "in-maintenance/{instance}" Text;
     "instance" "instance/{instance}" Server;
-    "instance-status" "instance/{instance}" Field("/Problems");
+    "instance-status" "instance-status/{instance}" Text;
     "is-replicating" "instance/{instance}" IfThreads(1);
     "is-replication-stopped" "instance/{instance}" IfThreads(0);
     "locate-gtid-errant" "locate-gtid-errant/{instance}" Text;
     "make-co-master" "make-co-master/{instance}" Moved;
+    "master-pos-wait" "master-pos-wait/{instance}/{binlog}" Key;
     "match" "match/{instance}/{destination}" Moved;
-    "match-replicas" "match-replicas/{instance}/{destination}" Server;
+    "match-replicas" "match-replicas/{instance}/{destination}?pattern=[pattern]" Server;
     "match-up" "match-up/{instance}" Moved;
-    "match-up-replicas" "match-up-replicas/{instance}" Server;
+    "match-up-replicas" "match-up-replicas/{instance}?pattern=[pattern]" Server;
     "move-below" "move-below/{instance}/{destination}" Moved;
     "move-equivalent" "move-equivalent/{instance}/{destination}" Moved;
     "move-gtid" "move-gtid/{instance}/{destination}" Moved;
     "move-replicas-gtid" "move-replicas-gtid/{instance}/{destination}?pattern=[pattern]" Server;
     "move-up" "move-up/{instance}" Moved;
-    "move-up-replicas" "move-up-replicas/{instance}" Server;
+    "move-up-replicas" "move-up-replicas/{instance}?pattern=[pattern]" Server;
     "purge-binary-logs" "purge-binary-logs/{instance}/{binlog}" Server;
     "raft-elect-leader" "raft-yield-hint/{hostname}" Text;
     "raft-health" "raft-health" Text;
@@ -93,29 +97,41 @@ commands! {
     "recover-lite" "recover-lite/{instance}/[destination]" Key;
     "register-candidate" "register-candidate/{instance}/{promotion-rule}" Key;
     "regroup-replicas" "regroup-replicas/{instance}" Key;
+    "regroup-replicas-bls" "regroup-replicas/{instance}" Key;
     "regroup-replicas-gtid" "regroup-replicas/{instance}" Key;
     "regroup-replicas-pgtid" "regroup-replicas/{instance}" Key;
     "relocate" "relocate/{instance}/{destination}" Moved;
-    "relocate-below" "relocate/{instance}/{destination}" Moved;
     "relocate-replicas" "relocate-replicas/{instance}/{destination}?pattern=[pattern]" Server;
+    "rematch" "rematch/{instance}" Moved;
     "replication-analysis" "replication-analysis" Analysis;
-    "repoint" "repoint/{instance}/{destination}" Moved;
-    "repoint-replicas" "repoint-replicas/{instance}" Server;
+    "repoint" "repoint/{instance}/[destination]" Moved;
+    "repoint-replicas" "repoint-replicas/{instance}/[destination]?pattern=[pattern]" Server;
     "reset-replica" "reset-replica/{instance}" Server;
     "resolve" "resolve/{instance}" Key;
     "restart-replica" "restart-replica/{instance}" Server;
-    "search" "search?s={instance}" Server;
+    "search" "search?s={text}" Server;
+    "set-heuristic-domain-instance" "master/{cluster}" Server;
     "set-read-only" "set-read-only/{instance}" Server;
     "set-writeable" "set-writeable/{instance}" Server;
+    "show-resolve-hosts" "hostname-resolve-cache" Nothing;
+    "show-unresolve-hosts" "hostname-resolve-cache" Nothing;
     "skip-query" "skip-query/{instance}" Server;
     "start-replica" "start-replica/{instance}" Server;
     "stop-replica" "stop-replica/{instance}" Server;
     "stop-replica-nice" "stop-replica-nice/{instance}" Server;
+    "submit-masters-to-kv-stores" "submit-masters-to-kv-stores/[cluster]" Text;
+    "submit-pool-instances" "submit-pool-instances/{pool}?instances={instance}" Text;
+    "tag" "tag/{instance}?tag={tag}" Key;
+    "tag-value" "tag-value/{instance}?tag={tag}" Text;
+    "tagged" "tagged?tag={tag}" Key;
+    "tags" "tags/{instance}" Text;
     "take-master" "take-master/{instance}" Moved;
     "take-siblings" "take-siblings/{instance}" Moved;
     "topology" "topology/{cluster}" Text;
     "topology-tabulated" "topology-tabulated/{cluster}" Text;
     "topology-tags" "topology-tags/{cluster}" Text;
+    "untag" "untag/{instance}?tag={tag}" Key;
+    "untag-all" "untag-all?tag={tag}" Key;
     "which-broken-replicas" "instance-replicas/{instance}" Broken;
     "which-cluster" "cluster-info/{cluster}" Field("/ClusterName");
     "which-cluster-alias" "cluster-info/{cluster}" Field("/ClusterAlias");
@@ -127,7 +143,10 @@ commands! {
     "which-cluster-osc-running-replicas" "cluster-osc-replicas/{cluster}" Running;
     "which-downtimed-instances" "downtimed/[cluster]" Server;
     "which-gtid-errant" "instance/{instance}" Field("/GtidErrant");
+    "which-heuristic-cluster-pool-instances" "heuristic-cluster-pool-instances/{cluster}/[pool]" Server;
+    "which-heuristic-domain-instance" "master/{cluster}" Server;
     "which-instance" "instance/{instance}" Server;
+    "which-lost-in-recovery" "lost-in-recovery" Server;
     "which-master" "instance/{instance}" Source;
     "which-replicas" "instance-replicas/{instance}" Server;
 }
@@ -137,10 +156,23 @@ const INSTEAD: &[(&str, &str)] = &[
     ("access-token", "rights stand in each node's file (docs/api.md)"),
     ("continuous", "`quorate serve`"),
     ("dump-config", "`quorate policy get`"),
-    ("get-candidate-replica", "`quorate plan CLUSTER` says who would be promoted, and why nobody else"),
+    (
+        "correlate-binlog-pos",
+        "`relocate --noop` shows whether a move is possible, and a move finds its coordinates itself",
+    ),
+    (
+        "correlate-relaylog-pos",
+        "`relocate --noop` shows whether a move is possible, and a move finds its coordinates itself",
+    ),
+    ("custom-command", "there are no agents on database hosts"),
+    ("find-binlog-entry", "search the binlogs with mysqlbinlog"),
+    (
+        "internal-suggest-promoted-replacement",
+        "`quorate plan CLUSTER` says which server would be promoted, and why",
+    ),
+    ("last-executed-relay-entry", "read the relay log with mysqlbinlog"),
     ("redeploy-internal-db", "there is no database behind it"),
     ("which-api", "`quorate nodes status`"),
-    ("which-lost-in-recovery", "`quorate problems`"),
 ];
 
 /// The command that is meant. Words that have no command of their own are asked as they are: they say what to do instead.
@@ -177,6 +209,7 @@ pub fn help() -> String {
             let written = match name {
                 "cluster" => "-i SERVER|-a ALIAS".to_owned(),
                 "instance" => "-i SERVER".to_owned(),
+                "text" => "--pattern ...".to_owned(),
                 "destination" => "-d SERVER".to_owned(),
                 name => format!("--{name} ..."),
             };
@@ -189,6 +222,39 @@ pub fn help() -> String {
 }
 
 impl Command {
+    /// Refuses an option that this command would ignore.
+    pub fn check(&self, options: &Options) -> Result<(), String> {
+        let command = options.command();
+        if orchestrator::is_unsupported(&command) {
+            return Ok(());
+        }
+        let used: Vec<&str> =
+            self.ask.split(['/', '?', '=']).filter_map(option).map(|(name, _)| name).collect();
+        let is_used = |name: &&str| match *name {
+            "instance" | "alias" if used.contains(&"cluster") => true,
+            "pattern" if used.contains(&"text") => true,
+            "instance" if used.contains(&"text") => options.given("pattern").is_none(),
+            name => used.contains(&name),
+        };
+        match options.specific().find(|name| !is_used(name)) {
+            Some(name) => {
+                Err(format!("{command} does not take --{name}; `-c help` lists the options of each command"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns what the old binary printed, which is not always what the client script printed.
+    pub fn show_of_binary(&self) -> Show {
+        match self.name {
+            "clusters-alias" => Aliases('\t'),
+            "forget" => Key,
+            "make-co-master" | "take-master" | "take-siblings" => Server,
+            "repoint-replicas" => Moved,
+            _ => self.show,
+        }
+    }
+
     /// Whether `-i` names the server that it is about, of which there may be several.
     pub fn is_about_a_server(&self) -> bool {
         self.ask.contains("/{instance}")
@@ -199,8 +265,15 @@ impl Command {
         if self.ask == "{path}" {
             let path = options.get("path").ok_or("`-c api` needs --path")?;
             let (path, query) = path.split_once('?').unwrap_or((path, ""));
-            let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-            return Ok((path.to_owned(), pairs.map(|(name, value)| (name.into(), value.into())).collect()));
+            let decode = |text: &str| {
+                orchestrator::decode(&text.replace('+', " "))
+                    .ok_or_else(|| format!("`{text}` is badly escaped"))
+            };
+            let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
+                let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+                Ok((decode(name)?, decode(value)?))
+            });
+            return Ok((path.to_owned(), pairs.collect::<Result<_, String>>()?));
         }
         let (path, query) = self.ask.split_once('?').unwrap_or((self.ask, ""));
         let mut parts = Vec::new();
@@ -226,15 +299,24 @@ fn option(part: &str) -> Option<(&str, bool)> {
 fn value(part: &str, options: &Options) -> Result<Option<String>, String> {
     let Some((name, needed)) = option(part) else { return Ok(Some(part.to_owned())) };
     let given = match name {
-        "cluster" => options.get("alias").or_else(|| options.get("instance")).map(str::to_owned),
+        "cluster" => options
+            .get("alias")
+            .map(str::to_owned)
+            .or_else(|| options.get("instance").map(|server| options.with_port(server))),
+        "text" => options.get("pattern").or_else(|| options.get("instance")).map(str::to_owned),
         "command" => Some(options.command()),
-        "duration" => Some(options.get(name).unwrap_or("10m").to_owned()),
+        "promotion-rule" => Some(options.get(name).unwrap_or("prefer").to_owned()),
         "owner" => Some(options.get(name).map_or_else(crate::cli::connect::whoami, str::to_owned)),
         name => options.get(name).map(str::to_owned),
     };
     match given {
         None if needed => {
-            Err(format!("--{} must be given", if name == "cluster" { "instance or --alias" } else { name }))
+            let name = match name {
+                "cluster" => "instance or --alias",
+                "text" => "pattern",
+                name => name,
+            };
+            Err(format!("--{name} must be given"))
         }
         given => Ok(given),
     }
@@ -253,7 +335,8 @@ fn as_parts(part: &str, value: &str, options: &Options) -> String {
     }
 }
 
-fn coded(text: &str) -> String {
+/// Escapes a text for use as one part of a path.
+pub fn coded(text: &str) -> String {
     let byte = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' | b':' => {
             char::from(byte).to_string()
@@ -269,7 +352,9 @@ mod tests {
 
     fn asked(line: &str) -> Result<String, String> {
         let options = Options::read(line.split_whitespace().map(str::to_owned).collect())?;
-        let (path, query) = find(&options)?.request(&options)?;
+        let command = find(&options)?;
+        command.check(&options)?;
+        let (path, query) = command.request(&options)?;
         let query: Vec<String> = query.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
         Ok(if query.is_empty() { path } else { format!("{path}?{}", query.join("&")) })
     }
@@ -296,6 +381,10 @@ mod tests {
                 "relocate-replicas/db1/3306/db2/3306?pattern=eu",
             ),
             ("-c downtimed", "downtimed"),
+            ("-c enslave-master -i db2", "take-master/db2/3306"),
+            ("-c topology -i db3 -D 3307", "topology/db3:3307"),
+            ("-c tag -i db2 --tag role=backup", "tag/db2/3306?tag=role=backup"),
+            ("-c api --path search?s=a%20b&noop", "search?s=a b&noop="),
             ("-c api --path search?s=db", "search?s=db"),
             ("-c reset-hostname-resolve-cache", "reset-hostname-resolve-cache"),
             ("-c enable-gtid -i db2", "enable-gtid"),
@@ -308,6 +397,9 @@ mod tests {
             ("-c relocat -i db3", "there is relocate"),
             ("-c dump-config", "quorate policy get"),
             ("-a orders", "which command?"),
+            ("-c move-up -i db3 -d db1", "does not take --destination"),
+            ("-c force-master-failover -a orders -d db2", "does not take --destination"),
+            ("-c flush-binary-logs -i db3 --binlog binlog.000009", "does not take --binlog"),
         ] {
             assert!(asked(line).unwrap_err().contains(why), "{line}: {:?}", asked(line));
         }

@@ -23,8 +23,12 @@ pub enum Show {
     Source,
     /// One field, by its place, of one or of several.
     Field(&'static str),
-    /// `NAME,ALIAS` of each cluster.
-    Aliases,
+    /// The name and the alias of each cluster, with this separator.
+    Aliases(char),
+    /// Each server with its promotion rule.
+    Rules,
+    /// The cluster, its alias, the pool and the server, separated by tabs.
+    Pools,
     /// The server, if both threads run; if none does.
     IfThreads(i64),
     /// Servers whose replication stopped with an error; those where it runs.
@@ -52,16 +56,22 @@ pub fn text(show: Show, body: &Value) -> String {
     match show {
         Show::Nothing => String::new(),
         Show::Json => format!("{body:#}\n"),
+        Show::Text if told == "" && told != body => String::new(),
         Show::Text => each(&|one| Some(plain(one))),
         Show::Key => each(&|one| Some(key(one))),
         Show::Server => each(&|one| Some(key(&one["Key"]))),
-        Show::Source => each(&|one| Some(key(&one["MasterKey"]))),
+        Show::Source => each(&|one| (one["MasterKey"]["Port"] != 0).then(|| key(&one["MasterKey"]))),
         Show::Moved => each(&|one| Some(format!("{}<{}", key(&one["Key"]), key(&one["MasterKey"])))),
         Show::Successor => each(&|one| Some(key(&one["SuccessorKey"]))),
         Show::Field(place) => each(&|one| one.pointer(place).map(plain)),
-        Show::Aliases => {
-            each(&|one| Some(format!("{},{}", plain(&one["ClusterName"]), plain(&one["ClusterAlias"]))))
-        }
+        Show::Rules => each(&|one| Some(format!("{} {}", key(one), plain(&one["PromotionRule"])))),
+        Show::Pools => each(&|one| {
+            let columns = ["ClusterName", "ClusterAlias", "Pool"].map(|name| plain(&one[name]));
+            Some(format!("{}\t{}", columns.join("\t"), key(&one["Key"])))
+        }),
+        Show::Aliases(separator) => each(&|one| {
+            Some(format!("{}{separator}{}", plain(&one["ClusterName"]), plain(&one["ClusterAlias"])))
+        }),
         Show::IfThreads(state) => each(&|one| threads(one, state).then(|| key(&one["Key"]))),
         Show::Running => each(&|one| threads(one, 1).then(|| key(&one["Key"]))),
         Show::Broken => {

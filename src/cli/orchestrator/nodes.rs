@@ -1,0 +1,107 @@
+//! The link's calls to the nodes. `--noop` is enforced here, below all commands, so that no command can miss it.
+
+use prost::Message as _;
+use prost_reflect::{DynamicMessage, Value};
+use tokio::sync::Mutex;
+use tonic::{client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
+
+use crate::{
+    cli::{
+        connect::Session,
+        fate::{Asked, Fate},
+    },
+    orchestrator::{self, Failed, Group, Raw},
+    proto::{self, Rpc as _, v1 as pb},
+};
+
+/// The reason with which a dry run stops at its first change. The text says what would have been done.
+pub const DRY_RUN: &str = "DRY_RUN";
+/// The longest response that is read.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// The nodes, over gRPC.
+pub struct Nodes {
+    pub session: Mutex<Session>,
+    /// Changes are only validated.
+    pub noop: bool,
+    /// The name under which changes are recorded.
+    pub owner: Option<String>,
+}
+
+/// A request that may be sent again.
+#[derive(Clone)]
+struct Reads(Vec<u8>);
+/// A request that is sent once.
+#[derive(Clone)]
+struct Changes(Vec<u8>);
+
+impl Asked for Reads {
+    const FATE: Fate = Fate::Reads;
+}
+
+impl Asked for Changes {
+    const FATE: Fate = Fate::ChangesAgain;
+}
+
+fn internal(error: impl ToString) -> Failed {
+    Failed::new("INTERNAL", error.to_string())
+}
+
+impl Nodes {
+    async fn send(&self, path: &'static str, message: Vec<u8>, reads: bool) -> Result<Vec<u8>, Failed> {
+        let mut session = self.session.lock().await;
+        let send = |channel: Channel, request: tonic::Request<Vec<u8>>| async move {
+            let mut client = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+            client.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
+            client.unary(request, PathAndQuery::from_static(path), Raw).await
+        };
+        let answer = match reads {
+            true => session.ask(Reads(message), |channel, request| send(channel, request.map(|m| m.0))).await,
+            false => {
+                session.ask(Changes(message), |channel, request| send(channel, request.map(|m| m.0))).await
+            }
+        };
+        answer.map_err(|error| Failed::new(&error.reason, error.text))
+    }
+}
+
+#[tonic::async_trait]
+impl Group for Nodes {
+    async fn call(&self, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, Failed> {
+        if orchestrator::reads(path) {
+            return self.send(path, message, true).await;
+        }
+        let method = proto::method(path).ok_or_else(|| internal(format!("there is no method {path}")))?;
+        let mut request = DynamicMessage::decode(method.input(), &message[..]).map_err(internal)?;
+        if let Some(owner) = &self.owner {
+            request.try_set_field_by_name("by", Value::String(owner.clone())).map_err(internal)?;
+        }
+        let only_validates = request.has_field_by_name("validate_only");
+        if !self.noop || only_validates {
+            return self.send(path, request.encode_to_vec(), only_validates).await;
+        }
+        // A request that cannot be validated is not sent at all.
+        let plan = match request.try_set_field_by_name("validate_only", Value::Bool(true)) {
+            Ok(()) => describe(path, &self.send(path, request.encode_to_vec(), true).await?)?,
+            Err(_) => None,
+        };
+        Err(Failed::new(DRY_RUN, plan.unwrap_or_else(|| format!("would call {}", method.name()))))
+    }
+}
+
+/// Returns what a validated move or change of the primary would do, or why it would be refused.
+fn describe(path: &str, response: &[u8]) -> Result<Option<String>, Failed> {
+    if path == pb::ArrangeRequest::PATH {
+        let operation = pb::Operation::decode(response).map_err(internal)?;
+        let jobs = operation.jobs.iter().map(|job| format!("\n  {}: {}", job.server, job.text));
+        return Ok(Some(format!("{}{}", operation.wish, jobs.collect::<String>())));
+    }
+    if ![pb::FailoverRequest::PATH, pb::SwitchoverRequest::PATH].contains(&path) {
+        return Ok(None);
+    }
+    let plan = pb::OperationResponse::decode(response).map_err(internal)?.plan.unwrap_or_default();
+    match plan.blocked_by.first() {
+        Some(refusal) => Err(Failed::new(&refusal.reason, refusal.text.as_str())),
+        None => Ok(Some(format!("would promote {} in place of {}", plan.new_primary, plan.old_primary))),
+    }
+}

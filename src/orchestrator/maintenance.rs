@@ -1,0 +1,91 @@
+//! Endpoints for maintenance, which is a lock on one server with an owner. It is independent of the server's downtime.
+
+use serde_json::json;
+
+use super::{
+    asked::Asked,
+    done::{Answer, Told},
+    fleet,
+    group::{Failed, Group, ask},
+    instance::key,
+    settings::duration_ms,
+};
+use crate::proto::v1 as pb;
+
+/// Answers these endpoints; returns `None` for others.
+pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
+    let (word, parts) = asked.route();
+    Some(match (word, &parts[..]) {
+        ("begin-maintenance", [host, port, owner, reason]) => {
+            begin(group, (host, port), (owner, reason), asked.said("duration")).await
+        }
+        ("end-maintenance", [host, port]) => end_on_server(group, host, port).await,
+        ("end-maintenance", [id]) => end_by_id(group, id).await,
+        ("in-maintenance", [host, port]) => lock_of(group, host, port).await.and_then(|(address, lock)| {
+            Answer::done(lock.is_some().to_string(), if lock.is_some() { address } else { String::new() })
+        }),
+        ("maintenance", []) => list(group).await,
+        _ => return None,
+    })
+}
+
+async fn locks(group: &dyn Group) -> Result<Vec<pb::ServerLock>, Failed> {
+    Ok(ask(group, pb::GetSettingsRequest::default()).await?.locks)
+}
+
+/// Returns a server's address and its lock.
+async fn lock_of(
+    group: &dyn Group,
+    host: &str,
+    port: &str,
+) -> Result<(String, Option<pb::ServerLock>), Failed> {
+    let address = fleet::server(group, host, port).await?.address().to_owned();
+    let lock = locks(group).await?.into_iter().find(|lock| lock.address == address);
+    Ok((address, lock))
+}
+
+async fn begin(
+    group: &dyn Group,
+    (host, port): (&str, &str),
+    (by, why): (&str, &str),
+    duration: &str,
+) -> Told {
+    let for_ms = duration_ms(duration)?;
+    let address = fleet::server(group, host, port).await?.address().to_owned();
+    let (server, by, why) = (address.clone(), by.to_owned(), why.to_owned());
+    ask(group, pb::SetServerLockRequest { server, for_ms, why, by, ..Default::default() }).await?;
+    Answer::done(format!("Maintenance begun: {address}"), key(&address))
+}
+
+async fn end(group: &dyn Group, lock: pb::ServerLock) -> Result<(), Failed> {
+    ask(group, pb::SetServerLockRequest { server: lock.address, lock: lock.id, ..Default::default() })
+        .await
+        .map(drop)
+}
+
+async fn end_on_server(group: &dyn Group, host: &str, port: &str) -> Told {
+    let (address, lock) = lock_of(group, host, port).await?;
+    let Some(lock) = lock else {
+        return Answer::done(format!("{address} was not in maintenance"), key(&address));
+    };
+    end(group, lock).await?;
+    Answer::done(format!("Maintenance ended: {address}"), key(&address))
+}
+
+async fn end_by_id(group: &dyn Group, id: &str) -> Told {
+    let lock = locks(group).await?.into_iter().find(|lock| lock.id.to_string() == id);
+    let lock = lock.ok_or_else(|| {
+        Failed::unknown(format!("there is no maintenance {id}; /api/maintenance lists them"))
+    })?;
+    let id = lock.id;
+    end(group, lock).await?;
+    Answer::done(format!("Maintenance ended: {id}"), id)
+}
+
+async fn list(group: &dyn Group) -> Told {
+    let entries = locks(group).await?.into_iter().map(|lock| {
+        let pause = lock.pause.unwrap_or_default();
+        json!({ "MaintenanceId": lock.id, "Key": key(&lock.address), "IsActive": true, "Owner": pause.by, "Reason": pause.why })
+    });
+    Answer::plain(entries.collect::<Vec<_>>())
+}

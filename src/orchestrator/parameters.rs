@@ -1,0 +1,52 @@
+//! The query parameters of each endpoint. Any other parameter is refused, because the caller expects it to have an effect.
+
+use super::{asked::Asked, group::Failed};
+
+/// jQuery appends this parameter to defeat caches. Responses are never cached, so it is always honoured.
+const CACHE_BUSTER: &str = "_";
+/// Parameters whose value is `true` or `false`.
+const SWITCHES: [&str; 3] = ["unacknowledged", "skipProcesses", "force"];
+
+fn accepted(word: &str, parts: &[&str]) -> Option<&'static str> {
+    let name = match (word, parts) {
+        (
+            "relocate-replicas" | "move-replicas-gtid" | "match-replicas" | "move-up-replicas"
+            | "match-up-replicas" | "repoint-replicas" | "find",
+            _,
+        ) => "pattern",
+        ("search", []) => "s",
+        ("tag" | "untag" | "tag-value", [_, _]) | ("untag-all" | "tagged", []) => "tag",
+        ("submit-pool-instances", _) => "instances",
+        ("set-cluster-alias", _) => "alias",
+        ("ack-recovery" | "ack-all-recoveries", _) => "comment",
+        ("audit-recovery" | "audit-failure-detection", _) => "unacknowledged",
+        ("begin-maintenance", _) => "duration",
+        ("recover", _) => "skipProcesses",
+        ("purge-binary-logs", _) => "force",
+        _ => return None,
+    };
+    Some(name)
+}
+
+/// Refuses a parameter that the endpoint would not honour.
+pub fn check(asked: &Asked) -> Result<(), Failed> {
+    let (word, parts) = asked.route();
+    let accepted = accepted(word, &parts);
+    for (name, value) in asked.parameters().filter(|(name, _)| *name != CACHE_BUSTER) {
+        let why = match accepted {
+            None => format!("{word} takes no parameters here, but `{name}` was given"),
+            Some(only) if only != name => format!("{word} takes only the parameter `{only}`, not `{name}`"),
+            _ if value != asked.said(name) => format!("the parameter `{name}` has two different values"),
+            _ if SWITCHES.contains(&name) && !matches!(value, "true" | "false" | "") => {
+                format!("the parameter `{name}` must be true or false, not `{value}`")
+            }
+            _ if (name, value) == ("force", "true") => {
+                "force=true is not supported: Quorate never purges a binlog that a replica still needs"
+                    .to_owned()
+            }
+            _ => continue,
+        };
+        return Err(Failed::invalid(why));
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Endpoints whose response depends on the policy.
+
+use serde_json::{Map, Value, json};
+
+use super::{
+    asked::Asked,
+    done::{Answer, Told},
+    fleet,
+    group::{Failed, Group, ask},
+};
+use crate::proto::v1 as pb;
+
+/// Answers these endpoints; returns `None` for others.
+pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
+    let (word, parts) = asked.route();
+    Some(match (word, &parts[..]) {
+        ("automated-recovery-filters", []) => filters(group).await,
+        ("submit-masters-to-kv-stores", []) => stores(group, None).await,
+        ("submit-masters-to-kv-stores", [hint]) => stores(group, Some(hint)).await,
+        _ => return None,
+    })
+}
+
+/// Returns the policy of the cluster with this id as a JSON object, or the group's policy if the id is empty.
+pub async fn read(group: &dyn Group, cluster: &str) -> Result<Value, Failed> {
+    let settings = match cluster {
+        "" => ask(group, pb::GetPolicyRequest::default()).await?.settings,
+        id => {
+            ask(group, pb::GetClusterPolicyRequest { cluster: id.to_owned(), stale: false })
+                .await?
+                .policy
+                .unwrap_or_default()
+                .settings
+        }
+    };
+    let parsed = settings
+        .into_iter()
+        .map(|setting| (setting.key, serde_json::from_str(&setting.value).unwrap_or_default()));
+    Ok(parsed.collect::<Map<_, _>>().into())
+}
+
+fn destinations(policy: &Value) -> impl Iterator<Item = &Value> {
+    policy["sinks"].as_object().into_iter().flatten().map(|(_, sink)| &sink["to"])
+}
+
+/// Returns whether a failover runs any program on the nodes.
+pub fn has_hooks(policy: &Value) -> bool {
+    !policy["ask_first"].is_null()
+        || policy["pre_hooks"].as_array().is_some_and(|hooks| !hooks.is_empty())
+        || destinations(policy).any(|to| to.get("command").or(to.get("hooks")).is_some())
+}
+
+async fn filters(group: &dyn Group) -> Told {
+    let policy = read(group, "").await?;
+    let filters = json!({
+        "RecoverMasterClusterFilters": policy["failover_clusters"],
+        "RecoverIntermediateMasterClusterFilters": policy["source_repair_clusters"],
+        "RecoveryIgnoreHostnameFilters": policy["never_recover"],
+    });
+    Answer::done("Automated recovery configuration details", filters)
+}
+
+/// The leader keeps the stores current, so this only checks that there is one.
+async fn stores(group: &dyn Group, hint: Option<&str>) -> Told {
+    if let Some(hint) = hint {
+        fleet::cluster(group, hint).await?;
+    }
+    match destinations(&read(group, "").await?).any(|to| to.get("store").is_some()) {
+        true => Answer::done("The leader keeps the stores in policy `sinks` current", json!([])),
+        false => {
+            Err(Failed::invalid("nothing was submitted: policy `sinks` names no store (docs/publishing.md)"))
+        }
+    }
+}
