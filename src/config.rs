@@ -64,12 +64,19 @@ pub struct Config {
     /// The same on all nodes. Default none.
     #[serde(default)]
     pub commands: BTreeMap<String, Vec<String>>,
+    /// Whether commands inherit the node's working directory and its whole environment, except for `password_env` variables.
+    /// Default false.
+    #[serde(default)]
+    pub commands_inherit: bool,
     /// Addresses that policy may have told by HTTP (docs/publishing.md), by name. The same on all nodes. Default none.
     #[serde(default)]
     pub webhooks: BTreeMap<String, Webhook>,
     /// etcd and Consul, where policy may have the primaries shown (docs/publishing.md), by name. The same on all nodes. Default none.
     #[serde(default)]
     pub stores: BTreeMap<String, Store>,
+    /// The file that this was loaded from, which is read again on SIGHUP.
+    #[serde(skip)]
+    pub file: Option<PathBuf>,
 }
 
 /// Who may do what. Without a name in the first four keys everybody may do everything at the client port, and whoever has a name
@@ -345,6 +352,8 @@ impl Config {
         for (key, path) in outlets::files(&mut config.webhooks, &mut config.stores) {
             Place { file, text: &text }.read(&key, path)?;
         }
+        outlets::check_files(&config, &Place { file, text: &text })?;
+        config.file = Some(file.to_owned());
         Ok(config)
     }
 

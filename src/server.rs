@@ -22,8 +22,10 @@ pub mod observing;
 pub mod pause_point;
 pub mod peer;
 pub mod ports;
+mod pre_hooks;
 pub mod publisher;
 mod reconciler;
+mod reload;
 mod renewal;
 pub mod reporter;
 pub mod rescue;
@@ -33,7 +35,11 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use futures::FutureExt as _;
-use tokio::{net::TcpListener, sync::watch};
+use tokio::{
+    net::TcpListener,
+    signal::unix::{SignalKind, signal},
+    sync::watch,
+};
 use tonic::{service::RoutesBuilder, transport::Server};
 
 use self::{
@@ -68,6 +74,8 @@ const NODE_STREAMS: u32 = 512;
 
 /// Runs a node until it is told to stop. `observe_only`: it changes no server, whatever it is asked.
 pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
+    // First of all, because SIGHUP ends a process that has no handler for it.
+    let hangups = signal(SignalKind::hangup()).context("SIGHUP cannot be handled")?;
     let options = raft_options(&config);
     let limits = limits(&config);
     // The ports first: a taken port is said before the data directory is touched.
@@ -94,7 +102,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     });
     manager::inform(&raft, &actors);
     renewal::follow(&raft, &actors, config.clone(), passwords, client_cert.clone());
-    publisher::publish(actors.tools.clone(), outlets);
+    publisher::publish(actors.tools.clone(), outlets.clone());
     if observe_only {
         tracing::warn!("started with --observe-only: this node changes no server");
     }
@@ -102,7 +110,8 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     let (stop, stopping) = watch::channel(false);
     let peers =
         tokio::spawn(serve_peers(raft.clone(), actors.answers, backend.clone(), node_port, stopping.clone()));
-    let rules = rules(&config);
+    let rules = rights::SharedRules::new(rules(&config));
+    tokio::spawn(reload::on_hangup(hangups, config.clone(), outlets, rules.clone()));
     let beside = http_port.map(|listener| {
         served_beside(web::Port {
             listener,
@@ -115,7 +124,8 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         })
     });
     let clients = tokio::spawn(async move {
-        api::serve(backend, client_port, client_tls.as_ref(), limits, stopping, rules, beside).await
+        api::serve_reloadable(backend, client_port, client_tls.as_ref(), limits, stopping, rules, beside)
+            .await
     });
     tracing::info!(node = config.node_id, group = config.group, client = %config.listen.client, "serving");
     let why = tokio::select! {
@@ -336,7 +346,6 @@ async fn hand_over(raft: &Raft) {
 }
 
 async fn stop_signal() -> String {
-    use tokio::signal::unix::{SignalKind, signal};
     let (Ok(mut terminate), Ok(mut interrupt)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {

@@ -1,13 +1,18 @@
 //! Whom policy may have told, besides programs: addresses and stores, with their secrets in files.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, fmt, ops::RangeInclusive, path::PathBuf};
 
+use reqwest::Url;
 use serde::Deserialize;
 
 use super::{Config, ConfigError, Place};
+use crate::wire::http::{ClientCertificate, check_tls, header_map, hide_urls, parse_headers};
+
+/// The allowed values of `endpoint_timeout_ms`.
+const ENDPOINT_TIMEOUT_MS: RangeInclusive<u64> = 100..=600_000;
 
 /// Somebody who is told by HTTP.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Webhook {
     /// Where to POST; it may hold a secret, and is not shown.
@@ -16,12 +21,25 @@ pub struct Webhook {
     pub body: Option<String>,
     /// File whose first line signs what is sent.
     pub secret_file: Option<PathBuf>,
-    /// Authorities that its certificate may come from; without it those that browsers believe.
+    /// The CAs that its certificate may come from. The default is the system's CAs and those that browsers trust.
     pub ca: Option<PathBuf>,
+    /// Headers that are added to each request.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    /// A file with more headers, as lines of `Name: value`.
+    pub headers_file: Option<PathBuf>,
+    /// A file whose first line is NAME:PASSWORD, for basic authentication.
+    pub login_file: Option<PathBuf>,
+}
+
+impl fmt::Debug for Webhook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Webhook").field("url", &hide_urls(&self.url)).finish_non_exhaustive()
+    }
 }
 
 /// A key-value store: either of the two.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Store {
     /// Members of an etcd cluster.
@@ -35,8 +53,28 @@ pub struct Store {
     pub prefix: String,
     /// File whose first line is NAME:PASSWORD for etcd, a token for Consul.
     pub login_file: Option<PathBuf>,
-    /// Authorities that their certificates may come from; without it those that browsers believe.
+    /// The CAs that their certificates may come from. The default is the system's CAs and those that browsers trust.
     pub ca: Option<PathBuf>,
+    /// This node's client certificate.
+    pub cert: Option<PathBuf>,
+    /// The private key of `cert`.
+    pub key: Option<PathBuf>,
+    /// The time that one endpoint gets for a request before the next one is tried.
+    pub endpoint_timeout_ms: Option<u64>,
+}
+
+impl Store {
+    /// Returns the files of the client certificate, if there is one.
+    pub fn certificate(&self) -> Option<ClientCertificate> {
+        Some(ClientCertificate { cert: self.cert.clone()?, key: self.key.clone()? })
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let urls: Vec<String> = self.etcd.iter().chain(&self.consul).map(|url| hide_urls(url)).collect();
+        f.debug_struct("Store").field("urls", &urls).field("prefix", &self.prefix).finish_non_exhaustive()
+    }
 }
 
 fn of_orchestrator() -> String {
@@ -49,37 +87,139 @@ pub fn files<'a>(
     stores: &'a mut BTreeMap<String, Store>,
 ) -> impl Iterator<Item = (String, &'a mut PathBuf)> {
     let webhooks = webhooks.iter_mut().flat_map(|(name, hook)| {
-        let key = format!("webhooks.{name}");
-        [(format!("{key}.secret_file"), &mut hook.secret_file), (format!("{key}.ca"), &mut hook.ca)]
+        let files = [
+            ("secret_file", &mut hook.secret_file),
+            ("ca", &mut hook.ca),
+            ("headers_file", &mut hook.headers_file),
+            ("login_file", &mut hook.login_file),
+        ];
+        files.map(|(key, file)| (format!("webhooks.{name}.{key}"), file))
     });
     let stores = stores.iter_mut().flat_map(|(name, store)| {
-        let key = format!("stores.{name}");
-        [(format!("{key}.login_file"), &mut store.login_file), (format!("{key}.ca"), &mut store.ca)]
+        let files = [
+            ("login_file", &mut store.login_file),
+            ("ca", &mut store.ca),
+            ("cert", &mut store.cert),
+            ("key", &mut store.key),
+        ];
+        files.map(|(key, file)| (format!("stores.{name}.{key}"), file))
     });
     webhooks.chain(stores).filter_map(|(key, path)| Some((key, path.as_mut()?)))
 }
 
-/// Checks the addresses; a wrong one is not shown.
+/// Validates webhooks and stores, and refuses every setting or part of a URL that would have no effect. No error quotes a URL.
 pub fn check(config: &Config, place: &Place<'_>) -> Result<(), ConfigError> {
-    let is_url = |url: &String| {
-        let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
-        rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
-    };
-    let what = "must be an address that begins with https:// or http://";
-    if let Some((name, _)) = config.webhooks.iter().find(|(_, hook)| !is_url(&hook.url)) {
-        return Err(place.wrong(&format!("webhooks.{name}.url"), what));
+    for (name, hook) in &config.webhooks {
+        let wrong = |key: &str, what: String| place.wrong(&format!("webhooks.{name}.{key}"), what);
+        let url = parse_url(&hook.url).map_err(|what| wrong("url", what))?;
+        if hook.ca.is_some() && url.scheme() != "https" {
+            return Err(wrong("ca", "is given, but `url` does not begin with https://".into()));
+        }
+        if hook.login_file.is_some() && has_login(&url) {
+            return Err(wrong("login_file", "is given, but `url` has a user name too".into()));
+        }
+        check_headers(hook, &[]).map_err(|what| wrong("headers", what))?;
     }
-    for (name, Store { etcd, consul, .. }) in &config.stores {
-        if etcd.is_empty() == consul.is_empty() {
-            return Err(
-                place.wrong(&format!("stores.{name}"), "needs either `etcd` or `consul`, with addresses")
-            );
+    for (name, store) in &config.stores {
+        check_store(store).map_err(|what| place.wrong(&format!("stores.{name}"), what))?;
+    }
+    Ok(())
+}
+
+/// Validates the contents of the files that webhooks and stores name, so that a mistake does not first show in a failover.
+pub fn check_files(config: &Config, place: &Place<'_>) -> Result<(), ConfigError> {
+    let check_login = |key: String, file: &Option<PathBuf>| {
+        let Some(file) = file else { return Ok(()) };
+        let text = place.read(&key, file)?;
+        match text.iter().take_while(|byte| **byte != b'\n').any(|byte| *byte == b':') {
+            true => Ok(()),
+            false => Err(place.wrong(&key, "names a file whose first line is not NAME:PASSWORD")),
         }
-        if !etcd.iter().chain(consul).all(is_url) {
-            return Err(
-                place.wrong(&format!("stores.{name}"), format!("has an address that is none: each {what}"))
-            );
+    };
+    let unusable = |key: String, why: String| place.wrong(&key, format!("cannot be used: {why}"));
+    for (name, hook) in &config.webhooks {
+        check_login(format!("webhooks.{name}.login_file"), &hook.login_file)?;
+        if let Some(file) = &hook.headers_file {
+            let key = format!("webhooks.{name}.headers_file");
+            let headers =
+                parse_headers(&place.read(&key, file)?).map_err(|why| unusable(key.clone(), why))?;
+            check_headers(hook, &headers).map_err(|what| place.wrong(&key, what))?;
         }
+        if let Some(ca) = &hook.ca {
+            check_tls(Some(ca), None).map_err(|why| unusable(format!("webhooks.{name}.ca"), why))?;
+        }
+    }
+    for (name, store) in &config.stores {
+        if !store.etcd.is_empty() {
+            check_login(format!("stores.{name}.login_file"), &store.login_file)?;
+        }
+        if store.ca.is_some() || store.cert.is_some() {
+            let checked = check_tls(store.ca.as_deref(), store.certificate().as_ref());
+            checked.map_err(|why| unusable(format!("stores.{name}"), why))?;
+        }
+    }
+    Ok(())
+}
+
+fn parse_url(text: &str) -> Result<Url, String> {
+    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
+    if rest.is_none_or(|rest| rest.is_empty() || rest.starts_with('/')) {
+        return Err("must be an address that begins with https:// or http://".into());
+    }
+    let url = Url::parse(text).map_err(|error| format!("must be a valid URL: {error}"))?;
+    match url.fragment() {
+        Some(_) => Err("must not have a `#`, because the rest would not be sent; write it as %23".into()),
+        None => Ok(url),
+    }
+}
+
+fn has_login(url: &Url) -> bool {
+    !url.username().is_empty() || url.password().is_some()
+}
+
+/// Refuses invalid headers, and those that another header or setting would replace.
+fn check_headers(hook: &Webhook, of_file: &[(String, String)]) -> Result<(), String> {
+    let headers: Vec<(String, String)> =
+        hook.headers.clone().into_iter().chain(of_file.iter().cloned()).collect();
+    let map = header_map(&headers).map_err(|why| format!("cannot be used: {why}"))?;
+    if map.len() < headers.len() {
+        return Err("sets a header that is already set".into());
+    }
+    let logs_in = hook.login_file.is_some() || Url::parse(&hook.url).is_ok_and(|url| has_login(&url));
+    let reserved = [
+        ("authorization", logs_in),
+        ("x-hub-signature-256", hook.secret_file.is_some()),
+        ("content-length", true),
+        ("transfer-encoding", true),
+    ];
+    match reserved.into_iter().find(|(name, is_set)| *is_set && map.contains_key(*name)) {
+        Some((name, _)) => Err(format!("sets `{name}`, which Quorate sets itself for this webhook")),
+        None => Ok(()),
+    }
+}
+
+fn check_store(store: &Store) -> Result<(), String> {
+    if store.etcd.is_empty() == store.consul.is_empty() {
+        return Err("needs either `etcd` or `consul`, with addresses".into());
+    }
+    let urls = store.etcd.iter().chain(&store.consul).map(|url| parse_url(url));
+    let urls: Vec<Url> =
+        urls.collect::<Result<_, _>>().map_err(|what| format!("has an address that is none: each {what}"))?;
+    if urls.iter().any(|url| url.query().is_some()) {
+        return Err("has an address with a `?`, which is not supported; put a token into `login_file`".into());
+    }
+    if !store.etcd.is_empty() && urls.iter().any(has_login) {
+        return Err("has an address with a user name, which etcd does not accept; use `login_file`".into());
+    }
+    if store.cert.is_some() != store.key.is_some() {
+        return Err("needs both `cert` and `key`, or neither".into());
+    }
+    if (store.ca.is_some() || store.cert.is_some()) && urls.iter().all(|url| url.scheme() != "https") {
+        return Err("names certificates, but none of its addresses begins with https://".into());
+    }
+    if store.endpoint_timeout_ms.is_some_and(|timeout| !ENDPOINT_TIMEOUT_MS.contains(&timeout)) {
+        let (least, most) = (ENDPOINT_TIMEOUT_MS.start(), ENDPOINT_TIMEOUT_MS.end());
+        return Err(format!("needs an `endpoint_timeout_ms` of {least} to {most}"));
     }
     Ok(())
 }

@@ -26,6 +26,7 @@ const KEYS: [(&str, &[&str]); 10] = [
             "limits",
             "rights",
             "commands",
+            "commands_inherit",
             "webhooks",
             "stores",
         ],

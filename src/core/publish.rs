@@ -2,12 +2,13 @@
 //! is told again. What it is told with is `publish`'s, the effects.
 
 pub mod orchestrator;
+pub mod pre_hooks;
 pub mod retry;
-
-use std::collections::BTreeMap;
+mod validation;
 
 use serde::Serialize;
 
+pub use self::validation::{check, required};
 use crate::{
     core::{
         analysis::Code,
@@ -15,9 +16,8 @@ use crate::{
         structure::Cluster,
     },
     model::{
-        near::near,
         server::ClusterId,
-        sinks::{EventId, Primary, Sink},
+        sinks::{Destination, EventId, OnFailure, Primary, Sink},
     },
 };
 
@@ -38,7 +38,7 @@ pub struct Event {
     pub server: Option<String>,
     /// Who did it.
     pub by: String,
-    /// In words.
+    /// A description that starts with the cluster's name, if the event belongs to a cluster.
     pub text: String,
     /// The change of the primary.
     pub recovery: Option<Change>,
@@ -82,10 +82,15 @@ impl Event {
             alias: cluster.and_then(|id| state.clusters.get(id)?.alias.clone()),
             server: entry.server.clone(),
             by: entry.by.clone(),
-            text: entry.text.clone(),
+            text: with_cluster_name(cluster.and_then(|id| state.clusters.get(id)), &entry.text),
             recovery: recovery.map(|recovery| Change::of(state, recovery)),
         }
     }
+}
+
+/// Prefixes a text with its cluster, because a chat message shows nothing else of the event.
+fn with_cluster_name(cluster: Option<&Cluster>, text: &str) -> String {
+    cluster.map_or_else(|| text.to_owned(), |cluster| format!("cluster {}: {text}", cluster.name()))
 }
 
 impl Change {
@@ -131,32 +136,75 @@ pub struct Next {
 /// The next event of a sink, behind `seen` at least.
 pub fn next(state: &State, name: &str, seen: EventId) -> Option<Next> {
     let (sink, cursor) = (state.policy.sinks.get(name)?, state.cursors.get(name)?);
-    let entry = state.next_event(sink, seen.max(*cursor))?;
-    Some(Next {
-        id: entry.id(),
-        cluster: entry.cluster.clone(),
-        primary: entry.cluster.as_ref().and_then(|id| primary(state.clusters.get(id)?)),
-        event: Event::of(state, entry),
-        names: orchestrator::Names::of(state, entry),
-    })
+    Some(Next::of(state, state.next_event(sink, seen.max(*cursor))?))
 }
 
-/// What whoever is asked before a failover is told.
-pub fn question(state: &State, cluster: &Cluster, code: Code, wall_ms: u64) -> Next {
-    let old = cluster.primary_member().map(|member| member.address.to_string()).unwrap_or_default();
-    let event = Event {
-        key: format!("{}.{}", cluster.id.0, cluster.epoch),
-        kind: "before_failover".to_owned(),
-        time_ms: wall_ms,
-        cluster: Some(cluster.id.0.clone()),
-        alias: cluster.alias.clone(),
-        by: "quorate".to_owned(),
-        text: format!("{code}: {old} is about to be replaced"),
-        server: Some(old),
-        recovery: None,
+impl Next {
+    /// Returns the notification about an event.
+    pub fn of(state: &State, entry: &AuditEntry) -> Self {
+        Self {
+            id: entry.id(),
+            cluster: entry.cluster.clone(),
+            primary: entry.cluster.as_ref().and_then(|id| primary(state.clusters.get(id)?)),
+            event: Event::of(state, entry),
+            names: orchestrator::Names::of(state, entry),
+        }
+    }
+}
+
+/// One command or webhook that an event is delivered to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recipient {
+    /// The sink, narrowed to this command or webhook and to the events that it selects.
+    pub sink: Sink,
+    /// The action after a failure.
+    pub on_failure: OnFailure,
+}
+
+/// Returns the recipients of an event in order: the selected hooks of a list, or else the sink itself.
+pub fn recipients(state: &State, sink: &Sink, entry: &AuditEntry) -> Vec<Recipient> {
+    if sink.hooks().is_empty() {
+        return vec![Recipient { sink: sink.clone(), on_failure: OnFailure::Retry }];
+    }
+    let selected = sink.hooks().iter().filter(|hook| state.runs_hook(hook, entry));
+    selected
+        .map(|hook| {
+            let to = Destination::Command(hook.command.clone());
+            let kinds = if hook.kinds.is_empty() { &sink.kinds } else { &hook.kinds };
+            let narrowed =
+                Sink { to, kinds: kinds.clone(), outcome: hook.outcome.or(sink.outcome), ..sink.clone() };
+            Recipient { sink: narrowed, on_failure: hook.on_failure }
+        })
+        .collect()
+}
+
+/// Returns whether a newer primary makes it wrong to deliver an event.
+///
+/// After a failed attempt, that holds for every event of an earlier recovery. Before the first attempt, it holds only for a
+/// `published` event whose successor the recipient will receive. A hook that is not retried is never superseded: it may have to
+/// undo something on each former primary.
+pub fn is_superseded(state: &State, recipient: &Recipient, event: EventId, has_failed: bool) -> bool {
+    let Some(entry) = state.event(event) else { return false };
+    let Some(recovery) = entry.recovery.and_then(|id| state.recoveries.get(&id)) else { return false };
+    // A running recovery is about to raise the epoch itself.
+    let own_epoch = recovery.epoch + u64::from(serves(recovery) || recovery.ending.is_none());
+    let is_outdated = state.clusters.get(&recovery.cluster).is_some_and(|cluster| cluster.epoch > own_epoch);
+    let has_successor = || {
+        let mut later = state.audit.iter().rev().take_while(|other| other.id() > event);
+        later.any(|other| {
+            other.kind == EventKind::Published
+                && other.cluster == entry.cluster
+                && state.concerns(&recipient.sink, other)
+        })
     };
-    let names = orchestrator::Names::before(state, cluster, code, &event);
-    Next { id: EventId::default(), cluster: Some(cluster.id.clone()), primary: None, event, names }
+    recipient.on_failure == OnFailure::Retry
+        && is_outdated
+        && (has_failed || entry.kind == EventKind::Published && has_successor())
+}
+
+/// Returns the input of the hooks that run before an automatic failover.
+pub fn question(state: &State, cluster: &Cluster, code: Code, wall_ms: u64) -> Next {
+    pre_hooks::Occasion::failover(cluster, code).input(state, cluster, wall_ms)
 }
 
 /// Every primary that a sink is told of.
@@ -165,26 +213,11 @@ pub fn primaries(state: &State, sink: &Sink) -> Vec<Primary> {
     its.filter_map(primary).collect()
 }
 
-fn primary(cluster: &Cluster) -> Option<Primary> {
+/// Returns the primary of a cluster as a store holds it.
+pub fn primary(cluster: &Cluster) -> Option<Primary> {
     let address = cluster.primary_member()?.address.clone();
     let (cluster, id, epoch) = (cluster.name().to_owned(), cluster.id.0.clone(), cluster.epoch);
     Some(Primary { cluster, id, epoch, address })
-}
-
-/// Whether the sinks name kinds of events that there are. Asked before a policy is proposed: a later version may know more.
-pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
-    for (name, sink) in sinks {
-        let unknown = |kind: &&String| !EventKind::ALL.iter().any(|known| known.name() == **kind);
-        if let Some(kind) = sink.events.iter().find(unknown) {
-            let near = near(kind, EventKind::ALL.iter().map(|kind| kind.name()));
-            let hint =
-                if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
-            return Err(format!(
-                "policy key `sinks` names events `{kind}` for `{name}`, which there are none of{hint}"
-            ));
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -19,8 +19,12 @@ use tokio::{
     time::timeout,
 };
 
+use crate::wire::http::hide_urls;
+
 /// Of this node's environment a program gets no more: it may hold passwords.
 const INHERITED: [&str; 5] = ["PATH", "HOME", "USER", "LANG", "TZ"];
+/// The variables that systemd sets for the node's process alone.
+const OF_SERVICE_MANAGER: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 /// Bytes kept of what a program prints.
 const OUTPUT_MAX: usize = 4_096;
 /// Characters of its last line that are told.
@@ -41,6 +45,19 @@ pub struct Program {
     pub input: Vec<u8>,
 }
 
+/// The parts of the node's process that a program inherits.
+#[derive(Debug, Clone, Default)]
+pub enum Inheritance {
+    /// A few harmless variables. The working directory is `/`.
+    #[default]
+    Minimal,
+    /// The working directory and the whole environment, as in orchestrator.
+    All {
+        /// The variables that are withheld because they hold passwords.
+        except: Vec<String>,
+    },
+}
+
 /// Runs it to its end; an error is one sentence.
 pub async fn run(program: Program) -> Result<(), String> {
     ask(program).await?
@@ -49,13 +66,21 @@ pub async fn run(program: Program) -> Result<(), String> {
 /// The same for a program whose exit status is an answer: the outer error is of one that gave none. Dropped before its end, this
 /// ends the program with all that it started.
 pub async fn ask(program: Program) -> Result<Result<(), String>, String> {
+    ask_inheriting(program, Inheritance::Minimal).await
+}
+
+/// Runs a program like [`ask`], with a choice of what it inherits.
+pub async fn ask_inheriting(
+    program: Program,
+    inheritance: Inheritance,
+) -> Result<Result<(), String>, String> {
     let (read_by_it, input) = pipe().map_err(plain)?;
     let (output, written_by_it) = pipe().map_err(plain)?;
     let mut input = Sender::from_owned_fd(OwnedFd::from(input)).map_err(plain)?;
     let mut output = Receiver::from_owned_fd(OwnedFd::from(output)).map_err(plain)?;
     let (held, text) = (Held::default(), program.input.clone());
     let life = held.0.clone();
-    let mut ended = spawn_blocking(move || live(&program, read_by_it, written_by_it, &life));
+    let mut ended = spawn_blocking(move || live(&program, &inheritance, read_by_it, written_by_it, &life));
 
     let said = Mutex::new(Vec::new());
     let status = {
@@ -105,7 +130,8 @@ async fn listen(output: &mut Receiver, said: &Mutex<Vec<u8>>) {
 fn last_line(said: &[u8]) -> String {
     let text = String::from_utf8_lossy(said);
     let Some(line) = text.lines().rev().find(|line| !line.trim().is_empty()) else { return String::new() };
-    let line: String = line.trim().chars().filter(|c| !c.is_control()).take(LINE_MAX).collect();
+    // Programs such as curl quote the URL that failed, with its token.
+    let line: String = hide_urls(line.trim()).chars().filter(|c| !c.is_control()).take(LINE_MAX).collect();
     format!(": {line}")
 }
 
@@ -139,19 +165,27 @@ fn end(group: Option<Pid>) {
 /// On a thread of its own: a program on a disk that hangs does not even start.
 fn live(
     program: &Program,
+    inheritance: &Inheritance,
     input: PipeReader,
     output: PipeWriter,
     life: &Mutex<Life>,
 ) -> Result<ExitStatus, String> {
     let cannot = |error| format!("{} cannot be run: {error}", program.path.display());
-    let inherited = INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
     let mut command = Command::new(&program.path);
+    match inheritance {
+        Inheritance::Minimal => {
+            let inherited = INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
+            command.env_clear().envs(inherited).current_dir("/");
+        }
+        Inheritance::All { except } => {
+            for name in except.iter().map(String::as_str).chain(OF_SERVICE_MANAGER) {
+                command.env_remove(name);
+            }
+        }
+    }
     command
         .args(&program.arguments)
-        .env_clear()
-        .envs(inherited)
         .envs(program.environment.iter().map(|(name, value)| (name, value)))
-        .current_dir("/")
         .process_group(0)
         .stdin(input)
         .stdout(output.try_clone().map_err(cannot)?)

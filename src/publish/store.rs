@@ -5,12 +5,23 @@
 mod consul;
 mod etcd;
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
 
-use tokio::{net::lookup_host, time::timeout};
+use reqwest::{Method, StatusCode, Url};
+use tokio::{net::lookup_host, sync::Mutex, time::timeout};
 
-use crate::model::sinks::Primary;
+use crate::{
+    model::sinks::Primary,
+    wire::http::{ANSWER_MAX, Answer, Ask, ClientCertificate, HttpClient, Secrets},
+};
 
+/// The default time that one endpoint gets for a request before the next one is tried.
+pub const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Times that a write is tried which somebody else comes before.
 const TRIES: usize = 3;
 /// For so long a host's addresses are looked up; the keys are written without them, too.
@@ -46,40 +57,171 @@ type Pairs = BTreeMap<String, String>;
 /// Keys as they are there, each with what a store counts its changes by.
 type Kept = BTreeMap<String, (String, u64)>;
 
-impl Store {
-    /// Makes the keys of a cluster right, whoever changed them; whether anything was written.
-    pub async fn keep(&self, primary: &Primary) -> Result<bool, String> {
-        let mut last = String::new();
-        for url in &self.urls {
-            match self.keep_at(url, primary).await {
-                Ok(written) => return Ok(written),
-                Err(why) => last = why,
-            }
+/// The reason why an endpoint did not do what was asked.
+enum Fault {
+    /// The store rejects the credentials or their permissions. The other endpoints would do the same.
+    Denied(String),
+    Other(String),
+}
+
+impl From<String> for Fault {
+    fn from(why: String) -> Self {
+        Self::Other(why)
+    }
+}
+
+/// A store with the state that outlives one write: connections, etcd's tokens and the endpoint that works.
+pub struct StoreClient {
+    store: Store,
+    http: HttpClient,
+    endpoint_timeout: Duration,
+    endpoints: Vec<Endpoint>,
+    /// The index of the endpoint that is tried first.
+    preferred: AtomicUsize,
+}
+
+struct Endpoint {
+    url: String,
+    session: Mutex<Option<etcd::Session>>,
+}
+
+/// Moves the preference to the next endpoint when it is dropped, unless the attempt has succeeded. An attempt that the caller's
+/// own timeout cancels counts as failed too, so the next one does not wait for the same frozen endpoint.
+struct Attempt<'a> {
+    client: &'a StoreClient,
+    index: usize,
+    has_succeeded: bool,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        let (preferred, next) = (&self.client.preferred, (self.index + 1) % self.client.endpoints.len());
+        match self.has_succeeded {
+            true => preferred.store(self.index, Ordering::Relaxed),
+            false => drop(preferred.compare_exchange(self.index, next, Ordering::Relaxed, Ordering::Relaxed)),
         }
-        Err(last)
+    }
+}
+
+impl StoreClient {
+    /// Returns a client. It connects when it is first used.
+    pub fn new(store: Store, certificate: Option<ClientCertificate>, endpoint_timeout: Duration) -> Self {
+        let endpoint =
+            |url: &String| Endpoint { url: url.trim_end_matches('/').to_owned(), session: Mutex::default() };
+        let endpoints = store.urls.iter().map(endpoint).collect();
+        Self {
+            store,
+            http: HttpClient::direct(certificate),
+            endpoint_timeout,
+            endpoints,
+            preferred: AtomicUsize::new(0),
+        }
     }
 
-    async fn keep_at(&self, url: &str, primary: &Primary) -> Result<bool, String> {
-        let (root, wanted) = (self.root(primary), self.wanted(primary).await);
-        for _ in 0..TRIES {
-            let kept = match self.kind {
-                Kind::Etcd => etcd::read(self, url, &root).await?,
-                Kind::Consul => consul::read(self, url, &root).await?,
+    /// Corrects the keys of a cluster, and returns whether anything was written.
+    pub async fn keep(&self, primary: &Primary) -> Result<bool, String> {
+        let wanted = self.store.wanted(primary).await;
+        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
+        let mut failures = BTreeMap::new();
+        for index in (first..count).chain(0..first) {
+            let mut attempt = Attempt { client: self, index, has_succeeded: false };
+            let result = self.keep_at(&self.endpoints[index], primary, &wanted).await;
+            attempt.has_succeeded = !matches!(result, Err(Fault::Other(_)));
+            drop(attempt);
+            match result {
+                Ok(written) => return Ok(written),
+                Err(Fault::Denied(why)) => {
+                    let root = self.store.root(primary);
+                    return Err(format!(
+                        "permission denied for `{root}`; check `login_file` and its rights: {why}"
+                    ));
+                }
+                Err(Fault::Other(why)) => failures.insert(index, why),
             };
-            let Some(revision) = behind(&kept, &wanted, &root, primary) else { return Ok(false) };
-            let written = match self.kind {
-                Kind::Etcd => etcd::write(self, url, &wanted, &epoch_key(&root), revision).await?,
-                Kind::Consul => consul::write(self, url, &wanted, &epoch_key(&root), revision).await?,
+        }
+        Err(failures.into_values().collect::<Vec<_>>().join("; "))
+    }
+
+    async fn keep_at(&self, endpoint: &Endpoint, primary: &Primary, wanted: &Pairs) -> Result<bool, Fault> {
+        let root = self.store.root(primary);
+        for _ in 0..TRIES {
+            let kept = match self.store.kind {
+                Kind::Etcd => etcd::read(self, endpoint, &root).await?,
+                Kind::Consul => consul::read(self, endpoint, &root).await?,
+            };
+            let Some(revision) = behind(&kept, wanted, &root, primary) else { return Ok(false) };
+            let written = match self.store.kind {
+                Kind::Etcd => etcd::write(self, endpoint, wanted, &epoch_key(&root), revision).await?,
+                Kind::Consul => consul::write(self, endpoint, wanted, &epoch_key(&root), revision).await?,
             };
             if written {
                 return Ok(true);
             }
         }
-        Err(format!("somebody else writes `{root}` at the same time"))
+        Err(format!("another program writes `{root}` at the same time").into())
+    }
+
+    async fn send(
+        &self,
+        endpoint: &Endpoint,
+        method: Method,
+        path: &str,
+        headers: Vec<(String, String)>,
+        body: Vec<u8>,
+    ) -> Result<Answer, Fault> {
+        let (url, ca) = (format!("{}/{path}", endpoint.url), self.store.ca.clone());
+        let sent = self.http.send(Ask { method, url, headers, body, ca, most: ANSWER_MAX });
+        Ok(self.in_time(endpoint, sent).await??.answer)
+    }
+
+    async fn in_time<T>(&self, endpoint: &Endpoint, work: impl Future<Output = T>) -> Result<T, Fault> {
+        let late =
+            |_| format!("{}: no response within {} ms", endpoint.name(), self.endpoint_timeout.as_millis());
+        Ok(timeout(self.endpoint_timeout, work).await.map_err(late)?)
+    }
+}
+
+impl Endpoint {
+    /// Returns its host and port. The rest of the URL may be secret.
+    fn name(&self) -> String {
+        let url = Url::parse(&self.url).ok();
+        let name = url.and_then(|url| Some(format!("{}:{}", url.host_str()?, url.port_or_known_default()?)));
+        name.unwrap_or_default()
+    }
+
+    /// Classifies an error response. `credential` is the token or password that was sent.
+    fn fault(&self, answer: &Answer, credential: &str) -> Fault {
+        let mut secrets = Secrets::default();
+        secrets.add_url(&self.url);
+        secrets.add(credential);
+        let why = format!("{}: {}", self.name(), answer.describe(&secrets));
+        // Consul reports a denied transaction as 409, and etcd a missing or wrong login as 400.
+        let body = String::from_utf8_lossy(&answer.body).to_lowercase();
+        let names_denial =
+            ["permission denied", "acl not found", "authentication failed", "user name is empty"]
+                .iter()
+                .any(|text| body.contains(text));
+        match names_denial || matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            true => Fault::Denied(why),
+            false => Fault::Other(why),
+        }
+    }
+}
+
+impl Store {
+    /// Corrects the keys of a cluster over new connections, and returns whether anything was written.
+    pub async fn keep(&self, primary: &Primary) -> Result<bool, String> {
+        StoreClient::new(self.clone(), None, ENDPOINT_TIMEOUT).keep(primary).await
     }
 
     fn root(&self, primary: &Primary) -> String {
-        format!("{}{}", self.prefix, primary.cluster)
+        let separator = if self.prefix.is_empty() || self.prefix.ends_with('/') { "" } else { "/" };
+        let root = format!("{}{separator}{}", self.prefix, primary.cluster);
+        match self.kind {
+            // Consul's keys cannot start with a slash.
+            Kind::Consul => root.trim_start_matches('/').to_owned(),
+            Kind::Etcd => root,
+        }
     }
 
     async fn wanted(&self, primary: &Primary) -> Pairs {

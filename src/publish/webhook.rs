@@ -2,14 +2,13 @@
 
 use std::path::PathBuf;
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use hmac::{Hmac, Mac as _};
-use hyper::Method;
+use reqwest::{Method, StatusCode};
 use sha2::Sha256;
 
-use crate::wire::{
-    http::{ANSWER_MAX, Ask, ask},
-    pem,
-};
+use super::{DeliveryError, first_line, read_login, read_secret};
+use crate::wire::http::{ANSWER_MAX, Ask, HttpClient, Response, Secrets, parse_headers};
 
 /// One message.
 #[derive(Debug, Clone, Default)]
@@ -26,17 +25,75 @@ pub struct Message {
     pub ca: Option<PathBuf>,
 }
 
-/// Sends it; any status of success is a yes.
+/// The client of one webhook, with the headers that it adds to each message.
+pub struct WebhookClient {
+    http: HttpClient,
+    headers: Vec<(String, String)>,
+    headers_file: Option<PathBuf>,
+    login_file: Option<PathBuf>,
+}
+
+/// Sends a message without further headers. Any 2xx status is a success.
 pub async fn post(message: Message) -> Result<(), String> {
-    let Message { url, key, body, secret, ca } = message;
-    let mut headers =
-        vec![("content-type".to_owned(), "application/json".to_owned()), ("idempotency-key".to_owned(), key)];
-    if let Some(file) = secret {
-        let text = pem::read(&file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
-        let secret = text.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii();
-        headers.push(("x-hub-signature-256".to_owned(), signature(secret, &body)));
+    WebhookClient::new(Vec::new(), None, None).post(message).await.map_err(|error| error.why)
+}
+
+impl WebhookClient {
+    /// Returns a client. `headers_file` has lines of `Name: value`, and `login_file` has `NAME:PASSWORD` for basic authentication.
+    pub fn new(
+        headers: Vec<(String, String)>,
+        headers_file: Option<PathBuf>,
+        login_file: Option<PathBuf>,
+    ) -> Self {
+        Self { http: HttpClient::external(), headers, headers_file, login_file }
     }
-    ask(Ask { method: Method::POST, url, headers, body, ca, most: ANSWER_MAX }).await?.taken().map(drop)
+
+    /// Sends a message. Any 2xx status is a success.
+    pub async fn post(&self, message: Message) -> Result<(), DeliveryError> {
+        let Message { url, key, body, secret, ca } = message;
+        let mut secrets = Secrets::default();
+        secrets.add_url(&url);
+        secrets.add_keys_in(&String::from_utf8_lossy(&body));
+        let mut headers = vec![
+            ("content-type".to_owned(), "application/json".to_owned()),
+            ("idempotency-key".to_owned(), key),
+        ];
+        headers.extend(self.custom_headers(&mut secrets).await?);
+        if let Some(file) = secret {
+            let signed = signature(first_line(&read_secret(&file).await?), &body);
+            headers.push(("x-hub-signature-256".to_owned(), signed));
+        }
+        let request = Ask { method: Method::POST, url, headers, body, ca, most: ANSWER_MAX };
+        let Response { answer, retry_after } = self.http.send(request).await?;
+        if answer.status.is_success() {
+            return Ok(());
+        }
+        let is_permanent = retry_after.is_none() && is_permanent(answer.status);
+        Err(DeliveryError { why: answer.describe(&secrets), is_permanent, retry_after })
+    }
+
+    async fn custom_headers(&self, secrets: &mut Secrets) -> Result<Vec<(String, String)>, String> {
+        let mut headers = self.headers.clone();
+        if let Some(file) = &self.headers_file {
+            let parsed = parse_headers(&read_secret(file).await?);
+            headers.extend(parsed.map_err(|why| format!("{}: {why}", file.display()))?);
+        }
+        headers.iter().for_each(|(_, value)| secrets.add(value));
+        if let Some(file) = &self.login_file {
+            let (name, password) = read_login(file).await?;
+            let login = format!("{name}:{password}");
+            secrets.add_login(&login);
+            headers.push(("authorization".to_owned(), format!("Basic {}", BASE64_STANDARD.encode(login))));
+        }
+        Ok(headers)
+    }
+}
+
+/// Returns whether the receiver would reject the same request again. A redirect gets here only if it is not followed.
+fn is_permanent(status: StatusCode) -> bool {
+    let is_transient =
+        matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_EARLY | StatusCode::TOO_MANY_REQUESTS);
+    (status.is_client_error() || status.is_redirection()) && !is_transient
 }
 
 /// As GitHub signs its own: many programs know how to check it.

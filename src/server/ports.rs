@@ -38,6 +38,7 @@ use crate::{
         gtid::GtidSet,
         lag::LagSource,
         server::{ClusterId, ServerId},
+        sinks::Destination,
         written::Written,
     },
     probe::{ProbeEvent, ProbeSettings, ProbeTarget},
@@ -285,6 +286,10 @@ pub trait Host: Send + Sync + 'static {
     /// Asks a program of this node's file, by its name there.
     fn ask(&self, program: &str, _question: Next) -> BoxFuture<'static, Said> {
         Box::pin(future::ready(Said::Nothing(format!("there is no program `{program}`"))))
+    }
+    /// Returns whether this node's file defines a command, webhook or store.
+    fn defines(&self, _destination: &Destination) -> bool {
+        true
     }
     /// What is to be spawned in place of `task`: the simulation stops and kills a node's tasks by it.
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;

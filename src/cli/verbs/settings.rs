@@ -29,7 +29,14 @@ pub async fn run(session: &mut Session, out: &Printer, verb: Verb) -> Result<(),
     let (request_id, by) = (session.request_id.clone(), session.by.clone());
     let changed = match verb {
         Verb::Settings => return settings(session, out).await,
-        Verb::Policy(verb) => return policy_verb(session, out, verb).await,
+        Verb::Policy(verb) => {
+            let sets_hooks = sets_hooks(&verb);
+            policy_verb(session, out, verb).await?;
+            if sets_hooks {
+                warn_of_undefined_hooks(session).await;
+            }
+            return Ok(());
+        }
         Verb::Forget { cluster: Some(cluster), .. } if cluster.contains(':') => {
             return Err(CliError::usage(format!(
                 "{cluster} is the address of a server: `quorate forget --server {cluster}` forgets that server; to forget \
@@ -122,6 +129,27 @@ fn rule_name(rule: Rule) -> &'static str {
 async fn settings(session: &mut Session, out: &Printer) -> Result<(), CliError> {
     let all = ask!(session, operations, get_settings, pb::GetSettingsRequest { stale: session.stale })?;
     out.print(|| json::settings(&all), |_| show::lists::settings(&all))
+}
+
+fn sets_hooks(verb: &PolicyVerb) -> bool {
+    let PolicyVerb::Set { settings, dry_run: false, .. } = verb else { return false };
+    let mut keys = settings.iter().filter_map(|text| Some(text.split_once('=')?.0.trim()));
+    keys.any(|key| ["sinks", "pre_hooks", "ask_first"].contains(&key))
+}
+
+/// Warns of each command, webhook or store that policy names and a node does not have. The policy is already set, so a failure
+/// to find out is no error.
+async fn warn_of_undefined_hooks(session: &mut Session) {
+    let request = pb::CheckRequest { target: String::new(), own: false };
+    let Ok(checked) = ask!(session, topology, check, request) else { return };
+    for finding in checked.findings {
+        let nodes: Vec<String> = finding.nodes.iter().map(u64::to_string).collect();
+        let text = match finding.check.as_str() {
+            "hooks" => format!("node {}: {}; {}", nodes.join(", "), finding.text, finding.mend),
+            _ => format!("the hooks of a node were not checked: {}", finding.text),
+        };
+        eprintln!("warning: {}", show::paint::harmless(&text, false));
+    }
 }
 
 async fn policy_verb(session: &mut Session, out: &Printer, verb: PolicyVerb) -> Result<(), CliError> {

@@ -1,11 +1,18 @@
 //! An event by the names that orchestrator gave its hooks: `ORC_*` in the environment, `{placeholders}` in arguments and
 //! templates. Scripts written for it go on working.
 
-use super::Event;
-use crate::core::{
-    analysis::Code,
-    replicated::{AuditEntry, Kind, Recovery, State},
-    structure::Cluster,
+use super::{Event, pre_hooks::Occasion, with_cluster_name};
+use crate::{
+    core::{
+        analysis::Code,
+        replicated::{AuditEntry, EventKind, Operation, Recovery, State},
+        structure::{Cluster, Member},
+    },
+    model::{
+        filters::ALIAS_TAG,
+        server::ServerId,
+        sinks::{ChangeKind, ChangeOutcome},
+    },
 };
 
 /// Placeholder and variable of each value; an empty one does not exist.
@@ -31,7 +38,7 @@ const NAMES: [(&str, &str); 31] = [
     ("isSuccessful", "ORC_IS_SUCCESSFUL"),
     ("lostReplicas", "ORC_LOST_REPLICAS"),
     ("lostSlaves", ""),
-    ("countLostReplicas", ""),
+    ("countLostReplicas", "ORC_COUNT_LOST_REPLICAS"),
     ("replicaHosts", "ORC_REPLICA_HOSTS"),
     ("slaveHosts", ""),
     ("successorHost", "ORC_SUCCESSOR_HOST"),
@@ -57,35 +64,122 @@ impl Names {
         let mut names = Self::default();
         names.set("event", entry.kind.name());
         names.set("key", entry.id());
-        names.set("text", &entry.text);
         names.set("failureDescription", &entry.text);
         let recovery = entry.recovery.and_then(|id| state.recoveries.get(&id));
         let cluster = entry.cluster.as_ref().and_then(|id| state.clusters.get(id));
+        names.set("text", with_cluster_name(cluster, &entry.text));
+        if let Some(server) = &entry.server {
+            names.address("failedHost", "failedPort", server);
+        }
         if let Some(cluster) = cluster {
             names.of_cluster(state, cluster);
+            if let Some(operation) = state.operation_of(entry) {
+                let has_succeeded = state.change_outcome(entry) == Some(ChangeOutcome::Succeeded);
+                names.of_source_repair(state, cluster, operation, has_succeeded);
+            } else if entry.kind == EventKind::FailureDetected {
+                names.of_detection(cluster, entry);
+            }
         }
-        match (recovery, &entry.server) {
-            (Some(recovery), _) => names.of_recovery(cluster, recovery),
-            (None, Some(server)) => names.address("failedHost", "failedPort", server),
-            (None, None) => {}
+        if let Some(recovery) = recovery {
+            names.of_recovery(state, cluster, recovery);
         }
         names
     }
 
-    /// Of a failover that is about to begin.
+    /// Returns the values for the hooks that run before an automatic failover.
     pub fn before(state: &State, cluster: &Cluster, code: Code, event: &Event) -> Self {
+        Self::of_occasion(state, cluster, &Occasion::failover(cluster, code), event)
+    }
+
+    /// Returns the values for pre-hooks.
+    pub fn of_occasion(state: &State, cluster: &Cluster, occasion: &Occasion, event: &Event) -> Self {
         let mut names = Self::default();
         names.set("event", &event.kind);
         names.set("key", &event.key);
         names.set("text", &event.text);
-        names.set("failureDescription", &event.text);
-        names.set("failureType", failure_type(code));
-        names.set("instanceType", "master");
-        names.set("isMaster", true);
-        names.set("isSuccessful", false);
+        names.set("failureDescription", occasion.text(cluster));
         names.of_cluster(state, cluster);
-        names.address("failedHost", "failedPort", event.server.as_deref().unwrap_or_default());
+        let member = |server: &Option<ServerId>| cluster.members.get(server.as_ref()?);
+        if let Some(failed) = member(&occasion.server) {
+            names.of_failure(cluster, failed, occasion.code);
+        }
+        names.set("command", command(occasion.kind));
+        if let Some(successor) = member(&occasion.successor) {
+            names.of_successor(state, &successor.server, &successor.address.to_string());
+        }
         names
+    }
+
+    /// Sets the values that are known about a failed server before anything is done.
+    fn of_failure(&mut self, cluster: &Cluster, failed: &Member, code: Option<Code>) {
+        self.of_role(code);
+        self.set("command", "");
+        self.set("isSuccessful", false);
+        self.address("failedHost", "failedPort", &failed.address.to_string());
+        let replicas =
+            cluster.members.values().filter(|member| member.source.as_ref() == Some(&failed.server));
+        self.of_replicas(&replicas.map(|member| member.address.to_string()).collect::<Vec<_>>(), &[]);
+    }
+
+    fn of_detection(&mut self, cluster: &Cluster, entry: &AuditEntry) {
+        let name = entry.text.split(':').next().unwrap_or_default();
+        let code = Code::ALL.iter().copied().find(|code| code.to_string() == name);
+        let is_failed = |member: &&Member| entry.server == Some(member.address.to_string());
+        if let Some(failed) = cluster.members.values().find(is_failed) {
+            self.of_failure(cluster, failed, code);
+        }
+    }
+
+    fn of_source_repair(
+        &mut self,
+        state: &State,
+        cluster: &Cluster,
+        operation: &Operation,
+        has_succeeded: bool,
+    ) {
+        let dead = operation.agreed.iter().find(|agreed| agreed.code == Code::DeadIntermediateSource);
+        let Some(failed) = dead.and_then(|dead| cluster.members.get(&dead.subject)) else { return };
+        self.of_failure(cluster, failed, Some(Code::DeadIntermediateSource));
+        self.set("recoveryUID", operation.id);
+        self.set("isSuccessful", has_succeeded);
+        let moves = operation.stages.iter().flatten().filter(|job| job.touches(&failed.server));
+        let moved = moves.clone().filter_map(|job| cluster.members.get(&job.server));
+        let address = |member: &Member| member.address.to_string();
+        let lost = moved.clone().filter(|member| member.source.as_ref() == Some(&failed.server));
+        let lost: Vec<String> =
+            lost.filter(|_| operation.course.ended() && !has_succeeded).map(address).collect();
+        self.of_replicas(&moved.map(address).collect::<Vec<_>>(), &lost);
+        let source = moves.filter_map(|job| cluster.members.get(job.source()?)).next();
+        if let Some(source) = source.filter(|_| has_succeeded) {
+            self.of_successor(state, &source.server, &address(source));
+        }
+    }
+
+    fn of_role(&mut self, code: Option<Code>) {
+        let is_primary = code != Some(Code::DeadIntermediateSource);
+        self.set("failureType", code.map_or_else(|| "DeadMaster".to_owned(), failure_type));
+        self.set("instanceType", if is_primary { "master" } else { "intermediate-master" });
+        self.set("isMaster", is_primary);
+        self.set("isCoMaster", false);
+        self.set("isDowntimed", false);
+    }
+
+    fn of_replicas(&mut self, replicas: &[String], lost: &[String]) {
+        for (count, name, list) in
+            [("countReplicas", "replicaHosts", replicas), ("countLostReplicas", "lostReplicas", lost)]
+        {
+            self.set(count, list.len());
+            self.set(name, list.join(","));
+        }
+        self.set("countSlaves", replicas.len());
+        self.set("slaveHosts", replicas.join(","));
+        self.set("lostSlaves", lost.join(","));
+    }
+
+    fn of_successor(&mut self, state: &State, server: &ServerId, address: &str) {
+        self.address("successorHost", "successorPort", address);
+        let alias = state.tags.get(server).and_then(|tags| tags.get(ALIAS_TAG));
+        self.set("successorAlias", alias.map_or(address, String::as_str));
     }
 
     fn of_cluster(&mut self, state: &State, cluster: &Cluster) {
@@ -97,19 +191,15 @@ impl Names {
         );
         let domain = state.cluster_tags.get(&cluster.id).and_then(|tags| tags.get("domain"));
         self.set("failureClusterDomain", domain.map_or("", String::as_str));
-        self.set("autoMasterRecovery", enabled);
-        self.set("autoIntermediateMasterRecovery", enabled);
+        self.set("autoMasterRecovery", enabled && state.recovers_primary(cluster));
+        self.set("autoIntermediateMasterRecovery", enabled && state.repairs_sources(cluster));
     }
 
-    fn of_recovery(&mut self, cluster: Option<&Cluster>, recovery: &Recovery) {
+    fn of_recovery(&mut self, state: &State, cluster: Option<&Cluster>, recovery: &Recovery) {
         let old = &recovery.old_primary;
         let serves = super::serves(recovery);
-        self.set("failureType", recovery.code.map_or_else(|| "DeadMaster".to_owned(), failure_type));
-        self.set("instanceType", "master");
-        self.set("isMaster", true);
-        self.set("isCoMaster", false);
-        self.set("isDowntimed", false);
-        self.set("command", command(recovery.kind));
+        self.of_role(recovery.code);
+        self.set("command", command(recovery.kind.into()));
         self.address("failedHost", "failedPort", &old.address.to_string());
         self.set("failureCluster", &old.address);
         self.set("recoveryUID", recovery.id);
@@ -119,19 +209,9 @@ impl Names {
             recovery.left_behind.iter().filter_map(|(server, _)| address(server)).collect();
         // Those that followed the old primary, whoever they follow by now.
         let replicas: Vec<String> = recovery.revoked.iter().map(|r| r.target.address.to_string()).collect();
-        for (count, name, list) in
-            [("countReplicas", "replicaHosts", &replicas), ("countLostReplicas", "lostReplicas", &lost)]
-        {
-            self.set(count, list.len());
-            self.set(name, list.join(","));
-        }
-        self.set("countSlaves", replicas.len());
-        self.set("slaveHosts", replicas.join(","));
-        self.set("lostSlaves", lost.join(","));
+        self.of_replicas(&replicas, &lost);
         if let Some(decision) = recovery.decision.as_ref().filter(|_| serves) {
-            let address = decision.candidate.address.to_string();
-            self.address("successorHost", "successorPort", &address);
-            self.set("successorAlias", address);
+            self.of_successor(state, &decision.candidate.server, &decision.candidate.address.to_string());
             // Quorate knows no coordinates: the transactions that it began with.
             self.set("successorBinlogCoordinates", &decision.must_hold);
         }
@@ -164,18 +244,21 @@ impl Names {
         })
     }
 
+    /// Returns the value of a placeholder, which is empty if this event has none. Returns `None` for an unknown name.
+    pub fn value(&self, name: &str) -> Option<&str> {
+        let value = self.0.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value);
+        NAMES.iter().any(|(known, _)| *known == name).then_some(value)
+    }
+
     /// The text with its placeholders replaced, each by what `written` makes of its value. One that this event has no value for
     /// becomes nothing; braces around anything else stay.
     pub fn fill(&self, text: &str, written: impl Fn(&str) -> String) -> String {
         let (mut filled, mut rest) = (String::new(), text);
         while let Some((before, behind)) = rest.split_once('{') {
             filled.push_str(before);
-            let name =
-                behind.split_once('}').filter(|(name, _)| NAMES.iter().any(|(known, _)| known == name));
-            match name {
-                Some((name, after)) => {
-                    let value = self.0.iter().find(|(known, _)| *known == name);
-                    filled.push_str(&written(value.map_or("", |(_, value)| value)));
+            match behind.split_once('}').and_then(|(name, after)| Some((self.value(name)?, after))) {
+                Some((value, after)) => {
+                    filled.push_str(&written(value));
                     rest = after;
                 }
                 None => {
@@ -190,13 +273,13 @@ impl Names {
 
 /// orchestrator's word for a problem.
 fn failure_type(code: Code) -> String {
-    code.to_string().replace("Primary", "Master")
+    code.to_string().replace("Primary", "Master").replace("IntermediateSource", "IntermediateMaster")
 }
 
-fn command(kind: Kind) -> &'static str {
+fn command(kind: ChangeKind) -> &'static str {
     match kind {
-        Kind::Failover => "",
-        Kind::Forced => "force-master-failover",
-        Kind::Switchover => "graceful-master-takeover",
+        ChangeKind::Forced => "force-master-failover",
+        ChangeKind::Switchover => "graceful-master-takeover",
+        ChangeKind::Failover | ChangeKind::IntermediateSource | ChangeKind::Detection => "",
     }
 }

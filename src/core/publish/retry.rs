@@ -7,7 +7,7 @@ const FIRST_MS: u64 = 1_000;
 /// The longest.
 const LONGEST_MS: u64 = 60_000;
 /// An event that is not taken for so long is a problem.
-const PROBLEM_MS: u64 = 5_000;
+pub const PROBLEM_MS: u64 = 5_000;
 
 /// What is done after an attempt that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! What is told of a change of the primary, and by which names.
 
+use std::collections::BTreeMap;
+
 use super::{orchestrator::Names, *};
 use crate::{
     core::{replicated::recovery::Decision, replicated::recovery::Revoked, samples},
@@ -56,7 +58,7 @@ fn an_event_says_who_was_and_who_is_the_primary() {
     let event = serde_json::to_value(Event::of(&state, &entry)).unwrap();
     let expected = serde_json::json!({
         "key": "42.1", "kind": "published", "time_ms": 1_700_000_000_000_u64, "cluster": "c", "alias": "orders",
-        "server": "db2:3306", "by": "quorate", "text": "db2:3306 is the primary and accepts writes",
+        "server": "db2:3306", "by": "quorate", "text": "cluster orders: db2:3306 is the primary and accepts writes",
         "recovery": {
             "id": 40, "kind": "failover", "state": "running", "code": "DeadPrimaryAndSomeReplicas", "epoch": 2,
             "old_primary": "db1:3306", "new_primary": "db2:3306", "lost": "", "left_behind": ["db3:3306"], "reason": "",

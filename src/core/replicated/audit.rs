@@ -64,10 +64,12 @@ pub enum EventKind {
     Group,
     /// Something a person should look at.
     Alert,
+    /// A majority of the nodes agrees that a server has failed. It is recorded only if a sink selects it.
+    FailureDetected,
 }
 
 impl EventKind {
-    /// Every kind.
+    /// The kinds of the first release. [`Self::all`] returns every kind.
     pub const ALL: [Self; 25] = [
         Self::Discovered,
         Self::Forgotten,
@@ -95,6 +97,13 @@ impl EventKind {
         Self::Group,
         Self::Alert,
     ];
+
+    /// Returns every kind.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let later =
+            [Self::OperationStarted, Self::OperationUndoing, Self::OperationEnded, Self::FailureDetected];
+        Self::ALL.into_iter().chain(later)
+    }
 
     /// The stable name.
     pub fn name(self) -> String {

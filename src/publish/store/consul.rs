@@ -1,23 +1,21 @@
 //! Consul's key-value store by its HTTP API: `/v1/kv` to read, `/v1/txn` to write all keys of a cluster at once.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use hyper::{Method, StatusCode};
+use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::{Kept, Pairs, Store};
-use crate::wire::{
-    http::{ANSWER_MAX, Answer, Ask, ask},
-    pem,
-};
+use super::{Endpoint, Fault, Kept, Pairs, StoreClient};
+use crate::{publish::read_first_line, wire::http::Answer};
 
 /// All keys that begin so.
-pub async fn read(store: &Store, url: &str, root: &str) -> Result<Kept, String> {
-    let answer = call(store, Method::GET, url, &format!("kv/{}?recurse=true", in_path(root)), vec![]).await?;
-    if answer.status == StatusCode::NOT_FOUND {
+pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<Kept, Fault> {
+    let path = format!("kv/{}?recurse=true", in_path(root));
+    let is_missing = |answer: &Answer| answer.status == StatusCode::NOT_FOUND;
+    let Some(body) = call(client, endpoint, Method::GET, &path, vec![], is_missing).await? else {
         return Ok(Kept::new());
-    }
-    let all: Vec<Value> = serde_json::from_slice(&answer.taken()?)
-        .map_err(|error| format!("Consul's answer is no list: {error}"))?;
+    };
+    let all: Vec<Value> = serde_json::from_slice(&body)
+        .map_err(|_| format!("{}: the response is not a list of keys", endpoint.name()))?;
     let one = |kept: &Value| {
         // An empty value is null.
         let value = kept["Value"].as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
@@ -29,12 +27,12 @@ pub async fn read(store: &Store, url: &str, root: &str) -> Result<Kept, String> 
 
 /// Writes all of them at once, unless the key `guard` is no longer as it was; 0: it did not exist.
 pub async fn write(
-    store: &Store,
-    url: &str,
+    client: &StoreClient,
+    endpoint: &Endpoint,
     pairs: &Pairs,
     guard: &str,
     revision: u64,
-) -> Result<bool, String> {
+) -> Result<bool, Fault> {
     let set = |(key, value): (&String, &String)| {
         let value = BASE64_STANDARD.encode(value);
         match key == guard {
@@ -43,23 +41,37 @@ pub async fn write(
         }
     };
     let all: Vec<Value> = pairs.iter().map(set).collect();
-    let answer = call(store, Method::PUT, url, "txn", Value::Array(all).to_string().into_bytes()).await?;
-    match answer.status {
-        // Rolled back.
-        StatusCode::CONFLICT => Ok(false),
-        _ => answer.taken().map(|_| true),
-    }
+    // Every rolled-back transaction is a 409, including one that lacks a permission.
+    let is_stale = |answer: &Answer| {
+        answer.status == StatusCode::CONFLICT
+            && String::from_utf8_lossy(&answer.body).contains("index is stale")
+    };
+    let body = Value::Array(all).to_string().into_bytes();
+    Ok(call(client, endpoint, Method::PUT, "txn", body, is_stale).await?.is_some())
 }
 
-async fn call(store: &Store, method: Method, url: &str, what: &str, body: Vec<u8>) -> Result<Answer, String> {
-    let url = format!("{}/v1/{what}", url.trim_end_matches('/'));
-    let mut headers = Vec::new();
-    if let Some(file) = &store.login {
-        let text = pem::read(file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
-        let token = String::from_utf8_lossy(&text).lines().next().unwrap_or_default().trim().to_owned();
-        headers.push(("x-consul-token".to_owned(), token));
+/// Returns the body of a successful response, or `None` for an error that `is_expected` accepts.
+async fn call(
+    client: &StoreClient,
+    endpoint: &Endpoint,
+    method: Method,
+    path: &str,
+    body: Vec<u8>,
+    is_expected: fn(&Answer) -> bool,
+) -> Result<Option<Vec<u8>>, Fault> {
+    let token = match &client.store.login {
+        Some(file) => Some(read_first_line(file).await?),
+        None => None,
+    };
+    let headers = token.iter().map(|token| ("x-consul-token".to_owned(), token.clone())).collect();
+    let answer = client.send(endpoint, method, &format!("v1/{path}"), headers, body).await?;
+    if answer.status.is_success() {
+        Ok(Some(answer.body))
+    } else if is_expected(&answer) {
+        Ok(None)
+    } else {
+        Err(endpoint.fault(&answer, token.as_deref().unwrap_or_default()))
     }
-    ask(Ask { method, url, headers, body, ca: store.ca.clone(), most: ANSWER_MAX }).await
 }
 
 /// A key as a path may have it.

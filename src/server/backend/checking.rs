@@ -15,6 +15,7 @@ use crate::{
             problem::View,
         },
         plan::marks,
+        publish,
         replicated::State,
         structure::{Cluster, Member},
     },
@@ -25,6 +26,8 @@ use crate::{
 
 /// Bound of trying one server; another node is waited for a little longer.
 const WITHIN: Duration = Duration::from_secs(5);
+/// The longest wait for this node to apply what the leader has committed.
+const CATCH_UP: Duration = Duration::from_secs(1);
 /// A sync that takes longer holds up each commit of the group, microseconds.
 const SYNC_MAX_US: u64 = 20_000;
 
@@ -35,9 +38,11 @@ impl NodeBackend {
         server: Option<&ServerId>,
         own: bool,
     ) -> Result<Checked, Failure> {
-        let cluster = self.cluster(id)?;
+        // An empty id asks only about the nodes' files.
+        let cluster = if id.0.is_empty() { None } else { Some(self.cluster(id)?) };
         let is_meant = |member: &&Member| server.is_none_or(|server| *server == member.server);
-        let meant: Vec<&Member> = cluster.members.values().filter(is_meant).collect();
+        let meant: Vec<&Member> =
+            cluster.iter().flat_map(|cluster| cluster.members.values()).filter(is_meant).collect();
         let target = server.map_or_else(|| id.0.clone(), |server| server.0.clone());
         let others = async {
             match own {
@@ -45,7 +50,15 @@ impl NodeBackend {
                 false => self.ask_others(&target).await,
             }
         };
-        let (mine, others) = tokio::join!(self.find(&cluster, &meant), others);
+        let mine = async {
+            let mut findings = match &cluster {
+                Some(cluster) => self.find(cluster, &meant).await,
+                None => Vec::new(),
+            };
+            findings.extend(self.undefined_hooks().await);
+            findings
+        };
+        let (mine, others) = tokio::join!(mine, others);
         let me = self.raft.node_id();
         let mut nodes = vec![me];
         let mut findings = mine;
@@ -157,6 +170,24 @@ impl NodeBackend {
             each.collect::<Vec<_>>().join("; ")
         );
         Err(Failure::Server { trouble: ServerTrouble::LoginFailed, address, why })
+    }
+
+    /// Finds the commands, webhooks and stores that policy names and this node's file lacks.
+    async fn undefined_hooks(&self) -> Vec<Found> {
+        // A follower may not have applied a policy that was set a moment ago.
+        let _ = tokio::time::timeout(CATCH_UP, self.raft.read_barrier()).await;
+        let mut required = self.raft.read(publish::required);
+        required.retain(|(destination, _)| !self.tools.ports.host.defines(destination));
+        let finding = |(destination, entry)| Found {
+            check: "hooks".to_owned(),
+            server: String::new(),
+            text: format!("{entry} names {destination}, which the node's configuration file does not define"),
+            mend: format!(
+                "add {destination} to the file and send the node SIGHUP, or remove it from {entry}"
+            ),
+            nodes: [self.raft.node_id()].into(),
+        };
+        required.into_iter().map(finding).collect()
     }
 
     /// Every commit waits for the disks of a majority.

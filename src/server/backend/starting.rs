@@ -8,10 +8,15 @@ use crate::{
     core::{
         analysis::Class,
         plan::revoked,
+        publish::pre_hooks::selected,
         refusal::{GENERATION, Refusal},
-        replicated::{Kind, command::StartRecovery, recovery::Waiver, state::DESIRED_STATE_LEVEL},
+        replicated::{Change, Kind, command::StartRecovery, recovery::Waiver, state::DESIRED_STATE_LEVEL},
     },
-    server::leader::{Message, StartError, start},
+    model::server::ServerId,
+    server::{
+        leader::{Message, StartError, start},
+        pre_hooks,
+    },
 };
 
 /// How often it is planned anew while replicas are being recorded elsewhere.
@@ -26,21 +31,36 @@ impl NodeBackend {
         by: &str,
         request_id: Option<&str>,
     ) -> Result<u64, Failure> {
+        let epoch = self.run_pre_hooks(wish).await?;
         for _ in 1..PLANS_MAX {
-            match self.start_once(wish, by, request_id).await {
+            match self.start_once(wish, epoch, by, request_id).await {
                 Err(Failure::Refused(Refusal::Outdated { what, .. })) if what == GENERATION => {}
                 result => return result,
             }
         }
-        self.start_once(wish, by, request_id).await
+        self.start_once(wish, epoch, by, request_id).await
     }
 
-    async fn start_once(
-        &self,
-        wish: &RoleChange,
-        by: &str,
-        request_id: Option<&str>,
-    ) -> Result<u64, Failure> {
+    /// Runs the pre-hooks of a change that is possible now. Returns the primary epoch that they ran for, if there are any.
+    async fn run_pre_hooks(&self, wish: &RoleChange) -> Result<Option<u64>, Failure> {
+        if self.raft.read(|state| selected(state, &wish.cluster, wish.kind.into()).is_empty()) {
+            return Ok(None);
+        }
+        let mut plans = 1;
+        loop {
+            let (start, candidate) = self.plan_start(wish).await?;
+            let epoch = start.epoch;
+            let change = Change::StartRecovery(Box::new(StartRecovery { to: candidate, ..start }));
+            match pre_hooks::before(&self.tools, self.tools.leads().term, &change).await {
+                Ok(()) => return Ok(Some(epoch)),
+                Err(Refusal::Outdated { what, .. }) if what == GENERATION && plans < PLANS_MAX => plans += 1,
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+    }
+
+    /// Returns the proposal that starts the change, and the planned candidate.
+    async fn plan_start(&self, wish: &RoleChange) -> Result<(StartRecovery, Option<ServerId>), Failure> {
         let plan = self.plan_now(wish).await?;
         if let Some(refusal) = plan.refused_by.into_iter().next() {
             return Err(refusal.into());
@@ -70,6 +90,21 @@ impl NodeBackend {
             to: wish.to.clone(),
             kill_writers: wish.kill_writers,
         };
+        Ok((start, plan.candidate))
+    }
+
+    async fn start_once(
+        &self,
+        wish: &RoleChange,
+        epoch: Option<u64>,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure> {
+        let (start, _) = self.plan_start(wish).await?;
+        if let Some(then) = epoch.filter(|epoch| *epoch != start.epoch) {
+            // The primary was replaced while the hooks ran, and the operator did not ask to replace the new one.
+            return Err(Refusal::Outdated { what: "primary epoch".into(), then, now: start.epoch }.into());
+        }
         let (reply, answer) = oneshot::channel();
         let message = Message::Operator {
             start: Box::new(start),

@@ -1,106 +1,157 @@
-//! Whoever policy has asked before an automatic failover begins. It is the one thing that somebody may put on its path: bounded,
-//! and with an answer of its own for silence.
+//! Schedules the detection hooks and the pre-hooks of an automatic failover, one at a time for each cluster.
+//!
+//! Each pre-hook starts only while a majority still agrees on the failure and nothing else refuses the failover.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::{Leader, Message};
 use crate::{
     core::{
         analysis::Code,
-        publish,
+        publish::pre_hooks::{Occasion, selected},
         refusal::Refusal,
-        replicated::{Change, EventKind},
         structure::Cluster,
     },
     model::{
         server::ClusterId,
-        sinks::{AskFirst, Unanswered},
+        sinks::{ChangeKind, PreHook},
     },
-    server::ports::Said,
+    server::{ports::Said, pre_hooks},
 };
 
-/// For how long an answer holds; then it is asked for again.
+/// How long the result of a pre-hook is valid. After that, the list runs again from its first hook.
 const HOLDS_MS: u64 = 10_000;
 
-/// What was said of each cluster.
+/// The hooks of each cluster whose primary has failed.
 #[derive(Debug, Default)]
-pub(super) struct Consents(BTreeMap<ClusterId, Consent>);
+pub(super) struct Consents(BTreeMap<ClusterId, HookRun>);
 
-#[derive(Debug)]
-struct Consent {
+#[derive(Debug, Default)]
+struct HookRun {
     epoch: u64,
-    /// When it came; `None`: it is waited for.
-    answer: Option<(u64, Result<(), String>)>,
+    /// The failure, from its detection until the primary is healthy again.
+    detected: Option<Occasion>,
+    detection_hooks: VecDeque<PreHook>,
+    /// The pre-hooks that have not run yet.
+    remaining: VecDeque<PreHook>,
+    running: Option<(PreHook, ChangeKind)>,
+    /// The time at which the last pre-hook ended, and its result.
+    last: Option<(u64, Result<(), Refusal>)>,
+}
+
+impl Consents {
+    fn of(&mut self, cluster: &Cluster) -> &mut HookRun {
+        let run = self.0.entry(cluster.id.clone()).or_default();
+        if run.epoch != cluster.epoch {
+            *run = HookRun { epoch: cluster.epoch, ..HookRun::default() };
+        }
+        run
+    }
 }
 
 impl Leader {
-    /// Whether nobody has to be asked, or whoever was has said yes. Else they are, and what they say goes on from there.
-    pub(super) fn has_consent(&mut self, cluster: &Cluster, code: Code) -> bool {
-        let Some(first) = self.asked_first(&cluster.id) else { return true };
-        let now = self.tools.now_ms();
-        let known = self.consents.0.get(&cluster.id).filter(|consent| consent.epoch == cluster.epoch);
-        match known.map(|consent| &consent.answer) {
-            Some(None) => false,
-            Some(Some((at, answer))) if now.saturating_sub(*at) < HOLDS_MS => match answer.clone() {
-                Ok(()) => true,
-                Err(why) => {
-                    self.tell_refusal(&cluster.id, &Refusal::Vetoed { by: first.command, why });
-                    false
-                }
-            },
-            _ => {
-                self.ask_for_consent(cluster, first, code);
-                false
-            }
+    /// Reports a failure that a majority agrees on, once, even if `gate` refuses the failover.
+    ///
+    /// Downtime and maintenance announce the failure, and in an observed cluster another tool runs the hooks.
+    #[allow(dead_code)]
+    pub(super) fn on_failure_agreed(&mut self, cluster: &Cluster, code: Code, gate: Option<&Refusal>) {
+        let is_expected = gate.is_some()
+            && self.tools.read(|state| {
+                state.is_observed(cluster)
+                    || state.maintenance.contains_key(&cluster.id)
+                    || cluster.primary.as_ref().is_some_and(|primary| state.downtimes.contains_key(primary))
+            });
+        if is_expected
+            || self.tools.ports.servers.only_observed()
+            || self.consents.of(cluster).detected.is_some()
+        {
+            return;
+        }
+        let detection = Occasion::failover(cluster, code).detection();
+        if let Some(note) = pre_hooks::detection_event(&self.tools, cluster, &detection) {
+            self.commit_aside(note);
+        }
+        let run = self.consents.of(cluster);
+        run.detection_hooks =
+            self.tools.read(|state| selected(state, &cluster.id, ChangeKind::Detection)).into();
+        run.detected = Some(detection);
+        self.start_detection_hook(cluster);
+    }
+
+    /// Forgets a failure that has ended, so that the next one runs all hooks again.
+    #[allow(dead_code)]
+    pub(super) fn on_failure_over(&mut self, id: &ClusterId) {
+        match self.consents.0.get_mut(id) {
+            Some(run) if run.running.is_some() => {}
+            _ => drop(self.consents.0.remove(id)),
         }
     }
 
-    fn asked_first(&self, id: &ClusterId) -> Option<AskFirst> {
-        self.tools.read(|state| {
-            let first = state.policy_of(id).ask_first.as_ref()?;
-            state.is_among(&first.clusters, Some(id)).then(|| first.clone())
-        })
+    /// Returns whether all pre-hooks have allowed the failover. If one has yet to run, starts it.
+    pub(super) fn has_consent(&mut self, cluster: &Cluster, code: Code) -> bool {
+        if self.tools.ports.servers.only_observed() {
+            // The start will be refused, so no hook may fence the primary.
+            return true;
+        }
+        let now = self.tools.now_ms();
+        let run = self.consents.of(cluster);
+        if run.running.is_some() {
+            return false;
+        }
+        match run.last.clone().filter(|(at, _)| now.saturating_sub(*at) < HOLDS_MS) {
+            Some((_, Ok(()))) => {}
+            Some((_, Err(veto))) => {
+                self.tell_refusal(&cluster.id, &veto);
+                return false;
+            }
+            None => {
+                run.remaining =
+                    self.tools.read(|state| selected(state, &cluster.id, ChangeKind::Failover)).into()
+            }
+        }
+        let Some(hook) = run.remaining.pop_front() else { return true };
+        self.start_hook(cluster, hook, &Occasion::failover(cluster, code));
+        false
     }
 
-    fn ask_for_consent(&mut self, cluster: &Cluster, first: AskFirst, code: Code) {
-        let (id, epoch) = (cluster.id.clone(), cluster.epoch);
-        self.consents.0.insert(id.clone(), Consent { epoch, answer: None });
-        let host = &self.tools.ports.host;
-        let question = self.tools.read(|state| publish::question(state, cluster, code, host.wall_ms()));
-        let asked = host.ask(&first.command, question);
-        let (tools, inbox) = (self.tools.clone(), self.inbox.clone());
+    fn start_detection_hook(&mut self, cluster: &Cluster) {
+        let run = self.consents.of(cluster);
+        if run.running.is_none()
+            && let Some(detection) = run.detected.clone()
+            && let Some(hook) = run.detection_hooks.pop_front()
+        {
+            self.start_hook(cluster, hook, &detection);
+        }
+    }
+
+    fn start_hook(&mut self, cluster: &Cluster, hook: PreHook, occasion: &Occasion) {
+        let running = pre_hooks::run(&self.tools, &hook, cluster, occasion);
+        self.consents.of(cluster).running = Some((hook, occasion.kind));
+        let (inbox, id, epoch) = (self.inbox.clone(), cluster.id.clone(), cluster.epoch);
         self.work.spawn(self.tools.task(async move {
-            let said = tools.within(Duration::from_millis(first.timeout_ms), asked).await;
-            let late = || Said::Nothing(format!("no answer within {} ms", first.timeout_ms));
-            let said = said.unwrap_or_else(late);
+            let said = running.await;
             let _ = inbox.send(Message::Consent { cluster: id, epoch, said }).await;
         }));
     }
 
+    /// Handles the end of a hook, and continues with the next hook or with the failover.
     pub(super) fn hear_consent(&mut self, id: &ClusterId, epoch: u64, said: Said) {
-        let Some(first) = self.asked_first(id).filter(|_| self.leadership.is_leader) else { return };
-        let answer = match said {
-            Said::Yes => Ok(()),
-            Said::No(why) => Err(why),
-            Said::Nothing(why) if first.unanswered == Unanswered::Refuse => {
-                Err(format!("{why}, and policy says to refuse then"))
-            }
-            Said::Nothing(why) => {
-                let text = format!(
-                    "command `{}` was asked before a failover, and did not answer: {why}; it goes on, as policy says",
-                    first.command
-                );
-                tracing::warn!(cluster = %id, "{text}");
-                let cluster = Some(id.clone());
-                self.commit_aside(Change::Note { kind: EventKind::Alert, cluster, server: None, text });
-                Ok(())
-            }
-        };
-        self.consents.0.insert(id.clone(), Consent { epoch, answer: Some((self.tools.now_ms(), answer)) });
+        let Some(run) = self.consents.0.get_mut(id).filter(|run| run.epoch == epoch) else { return };
+        let Some((hook, kind)) = run.running.take() else { return };
+        let result = pre_hooks::judge(&hook, kind, id, said);
+        if kind != ChangeKind::Detection {
+            run.last = Some((self.tools.now_ms(), result.clone().map(drop)));
+        }
+        if let Ok(Some(alert)) = result {
+            self.commit_aside(alert);
+        }
+        if let Some(cluster) = self.tools.read(|state| state.clusters.get(id).cloned()) {
+            self.start_detection_hook(&cluster);
+        }
         self.start_if_agreed(id);
     }
 
-    /// In another term everybody is asked anew.
+    /// Forgets all results, because a new term runs the hooks again.
     pub(super) fn forget_consents(&mut self) {
         self.consents.0.clear();
     }

@@ -13,7 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
 use super::{Host, Said};
-use crate::{core::publish::Next, executor::Pulse, server::publisher::Outlets};
+use crate::{core::publish::Next, executor::Pulse, model::sinks::Destination, server::publisher::Outlets};
 
 /// How late the process' own loop may be before what it observes cannot be trusted.
 const LATE: Duration = Duration::from_millis(200);
@@ -70,6 +70,10 @@ impl Host for Machine {
 
     fn ask(&self, program: &str, question: Next) -> BoxFuture<'static, Said> {
         self.outlets.ask(program, question)
+    }
+
+    fn defines(&self, destination: &Destination) -> bool {
+        self.outlets.defines(destination)
     }
 
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {

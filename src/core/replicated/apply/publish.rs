@@ -1,6 +1,9 @@
 //! How far each sink has come, and what it does not take. The cursors are committed, so that whoever leads next goes on
 //! where the last leader was.
 
+mod progress;
+mod selection;
+
 use std::collections::BTreeMap;
 
 use super::{Context, Done, members::unknown};
@@ -10,7 +13,7 @@ use crate::{
         replicated::{
             audit::{AuditEntry, EventKind},
             command::Told,
-            state::State,
+            state::{DESIRED_STATE_LEVEL, State},
         },
     },
     model::{
@@ -32,8 +35,10 @@ impl AuditEntry {
 impl State {
     /// Whether a sink is told of this event.
     pub fn concerns(&self, sink: &Sink, entry: &AuditEntry) -> bool {
-        sink.events.iter().any(|kind| *kind == entry.kind.name())
+        sink.events.contains(&entry.kind.name())
             && self.of_its_clusters(sink, entry.cluster.as_ref())
+            && self.matches_change(entry, &sink.kinds, sink.outcome)
+            && (sink.hooks().is_empty() || sink.hooks().iter().any(|hook| self.runs_hook(hook, entry)))
     }
 
     /// Whether a sink is told of that cluster, or of what belongs to none.
@@ -60,16 +65,22 @@ impl State {
         let now = EventId::after(context.index);
         let sinks = self.policy.sinks.clone();
         self.cursors.retain(|name, _| sinks.contains_key(name));
+        self.sink_progress.retain(|name, _| sinks.contains_key(name));
         for cluster in self.clusters.values_mut() {
             cluster.untold.retain(|name, _| sinks.contains_key(name));
         }
         for (name, sink) in &sinks {
             let waits = before.get(name).zip(self.cursors.get(name)).is_some_and(|(old, cursor)| {
-                let same = (&old.events, &old.clusters) == (&sink.events, &sink.clusters);
+                let same = (&old.events, &old.clusters, &old.kinds, old.outcome, old.hooks())
+                    == (&sink.events, &sink.clusters, &sink.kinds, sink.outcome, sink.hooks());
                 same || self.next_event(old, *cursor).is_some()
             });
             if !waits {
                 self.cursors.insert(name.clone(), now);
+            }
+            if self.feature_level >= DESIRED_STATE_LEVEL && before.get(name) != Some(sink) {
+                // The failures were those of the old definition.
+                self.clear_failures(name, |_| true);
             }
         }
     }
@@ -83,6 +94,11 @@ impl State {
         id: Option<&ClusterId>,
         told: &Told,
     ) -> Result<Done, Refusal> {
+        if self.feature_level >= DESIRED_STATE_LEVEL {
+            let definition = self.policy.sinks.get(sink).cloned().ok_or_else(|| unknown("sink", sink))?;
+            self.record_delivery(context, (sink, &definition), event, id, told);
+            return Ok(Done::default());
+        }
         let cursor = self.cursors.get_mut(sink).ok_or_else(|| unknown("sink", sink))?;
         if event <= *cursor {
             return Ok(Done::default());

@@ -1,0 +1,167 @@
+//! Records deliveries from feature level 8 on. Each cluster advances on its own, and every failure is a problem.
+
+use super::{Context, WHY_MAX};
+use crate::{
+    core::replicated::{AuditEntry, EventKind, State, command::Told},
+    model::{
+        server::ClusterId,
+        sinks::{Destination, EventId, Sink, SinkProgress, Untold},
+    },
+};
+
+/// Returns the key of a cluster, or of the whole group, in [`SinkProgress::ahead`].
+fn key(cluster: Option<&ClusterId>) -> &str {
+    cluster.map_or("", |id| &id.0)
+}
+
+impl State {
+    /// Returns whether a sink is done with an event, because it was delivered, superseded or given up.
+    pub fn is_handled(&self, sink: &str, cluster: Option<&ClusterId>, event: EventId) -> bool {
+        let ahead = self.sink_progress.get(sink).and_then(|progress| progress.ahead.get(key(cluster)));
+        ahead.max(self.cursors.get(sink)).is_some_and(|last| event <= *last)
+    }
+
+    pub(super) fn record_delivery(
+        &mut self,
+        context: &mut Context<'_>,
+        (name, sink): (&str, &Sink),
+        event: EventId,
+        cluster: Option<&ClusterId>,
+        status: &Told,
+    ) {
+        if matches!(sink.to, Destination::Store(_)) {
+            return self.record_store_health(context, name, event, cluster, status);
+        }
+        if self.is_handled(name, cluster, event) {
+            // The leader repeats `Taken` for an event that was given up, to let its problem expire.
+            if *status == Told::Taken {
+                self.clear_failures(name, |failure| failure.event == event);
+            }
+        } else {
+            match status {
+                Told::Taken => self.clear_resolved_failure(name, event, cluster),
+                Told::Failing { why } | Told::GivenUp { why } => {
+                    let is_final = matches!(status, Told::GivenUp { .. });
+                    let failure = Untold { event, why: why.chars().take(WHY_MAX).collect() };
+                    self.record_failure(context, (name, sink), cluster, failure, is_final);
+                }
+            }
+            if !matches!(status, Told::Failing { .. }) {
+                self.advance_cursor(name, sink, event, cluster);
+            }
+        }
+        self.sink_progress.retain(|_, progress| *progress != SinkProgress::default());
+    }
+
+    /// Sets or clears the problem of a store for one cluster. An outage raises one alert, however many clusters it affects.
+    fn record_store_health(
+        &mut self,
+        context: &mut Context<'_>,
+        name: &str,
+        event: EventId,
+        id: Option<&ClusterId>,
+        status: &Told,
+    ) {
+        let was_failing = self.clusters.values().any(|cluster| cluster.untold.contains_key(name));
+        let Some(cluster) = id.and_then(|id| self.clusters.get_mut(id)) else { return };
+        let (Told::Failing { why } | Told::GivenUp { why }) = status else {
+            cluster.untold.remove(name);
+            return;
+        };
+        let why: String = why.chars().take(WHY_MAX).collect();
+        let text = format!("sink `{name}` cannot publish the primary: {why}");
+        cluster.untold.insert(name.to_owned(), Untold { event, why });
+        if !was_failing {
+            self.audit(context, EventKind::Alert, id, None, None, text);
+        }
+    }
+
+    /// Shows the failure on the event's cluster. An event of the whole group is shown on every cluster.
+    fn record_failure(
+        &mut self,
+        context: &mut Context<'_>,
+        (name, sink): (&str, &Sink),
+        id: Option<&ClusterId>,
+        failure: Untold,
+        is_final: bool,
+    ) {
+        let Untold { event, why } = &failure;
+        let progress = self.sink_progress.entry(name.to_owned()).or_default();
+        let before = progress.failed_group_event;
+        let is_repeated = match id {
+            Some(id) => self.clusters.get_mut(id).is_some_and(|cluster| {
+                cluster
+                    .untold
+                    .insert(name.to_owned(), failure.clone())
+                    .is_some_and(|known| known.event == *event)
+            }),
+            None => {
+                progress.failed_group_event = Some(*event);
+                for cluster in self.clusters.values_mut() {
+                    if cluster.untold.get(name).is_none_or(|known| Some(known.event) == before) {
+                        cluster.untold.insert(name.to_owned(), failure.clone());
+                    }
+                }
+                before == Some(*event)
+            }
+        };
+        // Two failing sinks of alerts would otherwise raise alerts about each other forever.
+        let is_alert = self.event(*event).is_some_and(|entry| entry.kind == EventKind::Alert);
+        if !is_alert && (is_final || !is_repeated) {
+            let text = match (is_final, sink.hooks().is_empty()) {
+                (false, _) => format!("sink `{name}` does not take event {event}: {why}"),
+                (true, true) => format!("sink `{name}` was never told of event {event}: {why}"),
+                (true, false) => format!("a hook of sink `{name}` failed for event {event}: {why}"),
+            };
+            self.audit(context, EventKind::Alert, id, None, None, text);
+        }
+    }
+
+    /// Clears the failure of this event, or of an earlier event of the same kind. Another kind may run other hooks, so its
+    /// success proves nothing.
+    fn clear_resolved_failure(&mut self, name: &str, event: EventId, id: Option<&ClusterId>) {
+        let failed = match id {
+            Some(id) => {
+                self.clusters.get(id).and_then(|cluster| cluster.untold.get(name)).map(|known| known.event)
+            }
+            None => self.sink_progress.get(name).and_then(|progress| progress.failed_group_event),
+        };
+        let kind = |event| self.event(event).map(|entry| entry.kind);
+        if let Some(failed) = failed.filter(|failed| kind(*failed).is_none() || kind(*failed) == kind(event))
+        {
+            self.clear_failures(name, |failure| failure.event == failed);
+            if let Some(progress) = self.sink_progress.get_mut(name) {
+                progress.failed_group_event.take_if(|known| *known == failed);
+            }
+        }
+    }
+
+    pub(super) fn clear_failures(&mut self, name: &str, is_over: impl Fn(&Untold) -> bool) {
+        for cluster in self.clusters.values_mut() {
+            cluster.untold.retain(|sink, failure| sink != name || !is_over(failure));
+        }
+    }
+
+    /// Marks the event as handled, and moves the cursor up to the oldest event that is still pending.
+    fn advance_cursor(&mut self, name: &str, sink: &Sink, event: EventId, cluster: Option<&ClusterId>) {
+        let mut progress = self.sink_progress.remove(name).unwrap_or_default();
+        progress.ahead.insert(key(cluster).to_owned(), event);
+        let is_handled = |entry: &AuditEntry| {
+            progress.ahead.get(key(entry.cluster.as_ref())).is_some_and(|last| entry.id() <= *last)
+        };
+        let mut cursor = self.cursors.get(name).copied().unwrap_or_default();
+        loop {
+            match self.next_event(sink, cursor) {
+                Some(entry) if is_handled(entry) => cursor = entry.id(),
+                Some(_) => break,
+                None => {
+                    cursor = progress.ahead.values().copied().fold(cursor, EventId::max);
+                    break;
+                }
+            }
+        }
+        progress.ahead.retain(|_, last| *last > cursor);
+        self.cursors.insert(name.to_owned(), cursor);
+        self.sink_progress.insert(name.to_owned(), progress);
+    }
+}

@@ -1,0 +1,268 @@
+//! Delivers events to a command, a webhook or a hook list.
+//!
+//! One attempt runs at a time, and the events of each cluster are delivered in order. While an event waits for its retry, the
+//! other clusters go on.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use super::Teller;
+use crate::{
+    core::{
+        publish::{
+            self, Next, Recipient,
+            retry::{self, PROBLEM_MS, Verdict},
+        },
+        replicated::{State, command::Told, state::DESIRED_STATE_LEVEL},
+    },
+    model::{
+        server::ClusterId,
+        sinks::{EventId, OnFailure},
+    },
+    publish::DeliveryError,
+};
+
+/// How long an event that was given up stays a problem, unless a later one of its kind is delivered.
+const GIVEN_UP_SHOWN_MS: u64 = 3_600_000;
+/// The interval at which such problems are checked for expiry.
+const EXPIRY_INTERVAL_MS: u64 = 60_000;
+
+/// The pending events of one sink.
+pub(super) struct Deliveries {
+    teller: Teller,
+    /// The queue of each cluster, and under `None` that of the whole group. No queue is empty.
+    queues: BTreeMap<Option<ClusterId>, Queue>,
+    /// The last event that was considered for a queue.
+    seen: EventId,
+    /// The end of the receiver's last `Retry-After`.
+    paused_until_ms: u64,
+    /// The events that were given up and are still problems, with the time at which that was first seen.
+    given_up: BTreeMap<EventId, u64>,
+    expire_at_ms: u64,
+}
+
+#[derive(Default)]
+struct Queue {
+    events: VecDeque<EventId>,
+    /// The progress of the first event, once it has been attempted.
+    current: Option<Delivery>,
+}
+
+struct Delivery {
+    next: Next,
+    /// The recipients that are not done yet.
+    recipients: VecDeque<Recipient>,
+    /// The errors of the recipients that were given up.
+    failures: Vec<String>,
+    retry: Option<Retry>,
+}
+
+/// The failed attempts of the first recipient.
+#[derive(Default)]
+struct Retry {
+    began_ms: u64,
+    attempts: u32,
+    due_ms: u64,
+    /// The error that is recorded as a problem.
+    reported: Option<String>,
+}
+
+impl Delivery {
+    fn is_superseded(&self, state: &State) -> bool {
+        let is_superseded = |first| publish::is_superseded(state, first, self.next.id, self.retry.is_some());
+        self.recipients.front().is_some_and(is_superseded)
+    }
+
+    fn finish_recipient(&mut self) {
+        self.recipients.pop_front();
+        self.retry = None;
+    }
+}
+
+impl Deliveries {
+    pub(super) fn new(teller: Teller) -> Self {
+        let seen = teller.tools.read(|state| state.cursors.get(&teller.name).copied().unwrap_or_default());
+        Self {
+            teller,
+            queues: BTreeMap::new(),
+            seen,
+            paused_until_ms: 0,
+            given_up: BTreeMap::new(),
+            expire_at_ms: 0,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let tools = self.teller.tools.clone();
+        let mut applied = tools.ports.log.applied();
+        loop {
+            applied.mark_unchanged();
+            let now_ms = tools.now_ms();
+            let due = tools.read(|state| {
+                self.enqueue(state);
+                self.first_due(state, now_ms)
+            });
+            match due {
+                Some((due_ms, cluster)) if due_ms <= now_ms => self.advance(cluster).await,
+                _ if self.expire_at_ms <= now_ms => self.expire_problems(now_ms).await,
+                _ => {
+                    let until_ms = due.map_or(self.expire_at_ms, |(due_ms, _)| due_ms.min(self.expire_at_ms));
+                    let changed = tools.within(Duration::from_millis(until_ms - now_ms), applied.changed());
+                    if matches!(changed.await, Some(Err(_))) {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    fn enqueue(&mut self, state: &State) {
+        while let Some(entry) = state.next_event(&self.teller.sink, self.seen) {
+            self.seen = entry.id();
+            if !state.is_handled(&self.teller.name, entry.cluster.as_ref(), entry.id()) {
+                self.queues.entry(entry.cluster.clone()).or_default().events.push_back(entry.id());
+            }
+        }
+        self.seen = state.audit.back().map_or(self.seen, |last| last.id().max(self.seen));
+    }
+
+    /// Returns the queue whose turn is next, and when. Among those that are due, it has the oldest event.
+    fn first_due(&self, state: &State, now_ms: u64) -> Option<(u64, Option<ClusterId>)> {
+        let heads = self.queues.iter().map(|(cluster, queue)| {
+            let waiting = queue.current.as_ref().filter(|delivery| !delivery.is_superseded(state));
+            let due_ms = waiting.and_then(|delivery| delivery.retry.as_ref()).map_or(0, |retry| retry.due_ms);
+            (due_ms.max(self.paused_until_ms).max(now_ms), queue.events.front(), cluster)
+        });
+        let first = match state.feature_level >= DESIRED_STATE_LEVEL {
+            true => heads.min(),
+            // Nodes of the previous release keep one cursor for all clusters, so no event may overtake another.
+            false => heads.min_by_key(|(_, event, _)| *event),
+        };
+        first.map(|(due_ms, _, cluster)| (due_ms, cluster.clone()))
+    }
+
+    /// Works on the first event of a queue until it is done or has to wait for a retry.
+    async fn advance(&mut self, cluster: Option<ClusterId>) {
+        let Some(mut queue) = self.queues.remove(&cluster) else { return };
+        let Some(event) = queue.events.front().copied() else { return };
+        match queue.current.take().or_else(|| self.begin(event)) {
+            Some(mut delivery) => {
+                if self.deliver(&mut delivery).await {
+                    let status = match delivery.failures.is_empty() {
+                        true => Told::Taken,
+                        false => Told::GivenUp { why: delivery.failures.join("; ") },
+                    };
+                    self.teller.record(event, cluster.clone(), status).await;
+                } else {
+                    queue.current = Some(delivery);
+                }
+            }
+            None => {
+                tracing::warn!(sink = self.teller.name, %event, "an event left the audit log before it was delivered")
+            }
+        }
+        if queue.current.is_none() {
+            queue.events.pop_front();
+        }
+        if !queue.events.is_empty() {
+            self.queues.insert(cluster, queue);
+        }
+    }
+
+    fn begin(&self, event: EventId) -> Option<Delivery> {
+        self.teller.tools.read(|state| {
+            let entry = state.event(event)?;
+            let recipients = publish::recipients(state, &self.teller.sink, entry).into();
+            Some(Delivery { next: Next::of(state, entry), recipients, failures: Vec::new(), retry: None })
+        })
+    }
+
+    /// Goes through the recipients in order. Returns whether all are done.
+    async fn deliver(&mut self, delivery: &mut Delivery) -> bool {
+        let (tools, event) = (self.teller.tools.clone(), delivery.next.id);
+        while let Some(recipient) = delivery.recipients.front().cloned() {
+            let to = &recipient.sink.to;
+            if tools.read(|state| delivery.is_superseded(state)) {
+                tracing::info!(sink = self.teller.name, %event, "a newer primary supersedes the notification of {to}");
+                delivery.finish_recipient();
+                continue;
+            }
+            let began_ms = tools.now_ms();
+            let Err(mut error) = self.attempt(&recipient, delivery.next.clone()).await else {
+                delivery.finish_recipient();
+                continue;
+            };
+            if !self.teller.sink.hooks().is_empty() {
+                error.why = format!("hook `{}`: {}", to.name(), error.why);
+            }
+            tracing::warn!(sink = self.teller.name, %event, why = error.why, "a sink did not take an event");
+            let may_retry = recipient.on_failure == OnFailure::Retry && !error.is_permanent;
+            if may_retry && self.schedule_retry(delivery, &error, began_ms).await {
+                return false;
+            }
+            delivery.failures.push(error.why);
+            delivery.finish_recipient();
+            if recipient.on_failure == OnFailure::Stop {
+                break;
+            }
+        }
+        true
+    }
+
+    async fn attempt(&self, Recipient { sink, .. }: &Recipient, next: Next) -> Result<(), DeliveryError> {
+        let attempt = self.teller.outlets.deliver(sink, next);
+        let late =
+            || Err(format!("{} did not end within {} ms, and was ended", sink.to, sink.timeout_ms).into());
+        self.teller.tools.within(Duration::from_millis(sink.timeout_ms), attempt).await.unwrap_or_else(late)
+    }
+
+    /// Schedules the next attempt and reports a failure that has lasted. Returns false if the time for retries is over.
+    async fn schedule_retry(
+        &mut self,
+        delivery: &mut Delivery,
+        error: &DeliveryError,
+        began_ms: u64,
+    ) -> bool {
+        let (sink, now_ms) = (&self.teller.sink, self.teller.tools.now_ms());
+        let retry = delivery.retry.get_or_insert(Retry { began_ms, ..Retry::default() });
+        retry.attempts += 1;
+        let failing_ms = now_ms.saturating_sub(retry.began_ms);
+        let requested =
+            error.retry_after.unwrap_or_default().min(Duration::from_millis(sink.give_up_after_ms));
+        let requested_ms = requested.as_millis() as u64;
+        self.paused_until_ms = now_ms + requested_ms;
+        let Verdict::Again { pause_ms, problem } = retry::after(sink, retry.attempts, failing_ms) else {
+            return false;
+        };
+        retry.due_ms = now_ms + pause_ms;
+        if (problem || requested_ms >= PROBLEM_MS) && retry.reported.as_ref() != Some(&error.why) {
+            retry.reported = Some(error.why.clone());
+            let status = Told::Failing { why: error.why.clone() };
+            self.teller.record(delivery.next.id, delivery.next.cluster.clone(), status).await;
+        }
+        true
+    }
+
+    /// Ends the problems of events that were given up long ago. A rare event, such as a failover, may have no successor that
+    /// would end them.
+    async fn expire_problems(&mut self, now_ms: u64) {
+        self.expire_at_ms = now_ms + EXPIRY_INTERVAL_MS;
+        let name = &self.teller.name;
+        let shown: BTreeMap<EventId, Option<ClusterId>> = self.teller.tools.read(|state| {
+            let group_event = state.sink_progress.get(name).and_then(|progress| progress.failed_group_event);
+            let failures = state.clusters.values().filter_map(|cluster| {
+                let event = cluster.untold.get(name)?.event;
+                Some((event, (Some(event) != group_event).then(|| cluster.id.clone())))
+            });
+            failures.filter(|(event, cluster)| state.is_handled(name, cluster.as_ref(), *event)).collect()
+        });
+        self.given_up.retain(|event, _| shown.contains_key(event));
+        for (event, cluster) in shown {
+            if now_ms - *self.given_up.entry(event).or_insert(now_ms) >= GIVEN_UP_SHOWN_MS {
+                self.teller.record(event, cluster, Told::Taken).await;
+            }
+        }
+    }
+}
