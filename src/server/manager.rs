@@ -19,6 +19,8 @@ use crate::{model::server::ClusterId, raft::Raft};
 
 /// Pause between two looks whether this node has caught up.
 const AGAIN: Duration = Duration::from_millis(200);
+/// How much longer the start may take, each time this node finds that it is not ready.
+const START_EXTENSION: Duration = Duration::from_secs(120);
 /// Of the time after which a silent node is restarted, so much passes between two signs of life.
 const SIGNS_WITHIN: u32 = 4;
 
@@ -51,7 +53,9 @@ async fn tell_ready(manager: &Manager, raft: &Raft) {
             false => match raft.read_barrier().await {
                 Ok(index) => format!("caught up with its group at log index {index}"),
                 Err(why) => {
-                    manager.tell(&format!("STATUS=not ready: {why}"));
+                    // A restart would not bring the majority back, and would interrupt what this node still serves.
+                    let extension = START_EXTENSION.as_micros();
+                    manager.tell(&format!("STATUS=not ready: {why}\nEXTEND_TIMEOUT_USEC={extension}"));
                     sleep(AGAIN).await;
                     continue;
                 }
