@@ -1,5 +1,7 @@
 //! Who is told of a new primary by a program of the nodes' files, and what happens when that hangs or its node dies.
 
+mod etcd;
+
 use super::Scenario;
 use crate::{stage::Stage, wait};
 use anyhow::{Context, Result, bail};
@@ -25,6 +27,11 @@ pub const ALL: &[Scenario] = &[
         |stage| Box::pin(hangs(stage)),
     )
     .after(|stage| Box::pin(install(stage))),
+    Scenario::new(
+        "etcd-member-frozen",
+        "The first of three etcd members freezes and the primary dies: the other members get the new primary",
+        |stage| Box::pin(etcd::member_frozen(stage)),
+    ),
 ];
 
 /// The program notes that it began and under which key, then waits until it may end.
