@@ -5,6 +5,7 @@ pub mod accept;
 pub mod certificates;
 pub mod dial;
 pub mod http;
+pub mod metrics;
 pub mod pem;
 
 pub use self::{

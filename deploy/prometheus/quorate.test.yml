@@ -59,3 +59,29 @@ tests:
             exp_annotations:
               summary: The certificate of the node port of n1 ends in 10d 0h 0m 0s
               runbook: docs/monitoring.md#alerts-of-nodes
+
+  # The nodes go down one after the other, at two, four and six minutes.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="n1"}', values: '1 1 0 0 0 0 0 0'}
+      - {series: 'up{job="quorate",instance="n2"}', values: '1 1 1 1 0 0 0 0'}
+      - {series: 'up{job="quorate",instance="n3"}', values: '1 1 1 1 1 1 0 0'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: QuorateNoQuorum
+      - eval_time: 5m
+        alertname: QuorateNoQuorum
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "Half of the Quorate nodes or more are down: nothing is failed over"
+              runbook: docs/monitoring.md#alerts-of-nodes
+      - eval_time: 5m
+        alertname: QuorateAllNodesDown
+      - eval_time: 7m
+        alertname: QuorateAllNodesDown
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "No Quorate node is up: nothing is monitored or failed over"
+              runbook: docs/monitoring.md#alerts-of-nodes

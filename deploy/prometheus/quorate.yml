@@ -48,6 +48,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           runbook: docs/monitoring.md#alerts-of-nodes
+      # The other alerts need metrics from a node, so they are silent when this one fires.
+      - alert: QuorateAllNodesDown
+        expr: absent(up{job="quorate"} == 1)
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No Quorate node is up: nothing is monitored or failed over"
+          runbook: docs/monitoring.md#alerts-of-nodes
+      - alert: QuorateNoQuorum
+        expr: 0 < avg(up{job="quorate"}) <= 0.5
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Half of the Quorate nodes or more are down: nothing is failed over"
+          runbook: docs/monitoring.md#alerts-of-nodes
       - alert: QuorateNoLeader
         expr: max(quorate_node_has_leader) == 0
         for: 10s

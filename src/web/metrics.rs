@@ -1,8 +1,7 @@
-//! `/metrics`, as Prometheus reads them. A cluster has a dozen series, however many servers it has; what passes the bound of
+//! `/metrics`, as Prometheus reads them. The number of series of a cluster does not depend on its servers; what passes the bound of
 //! clusters is counted, not listed. Names and units: docs/monitoring.md.
 
 mod phases;
-mod text;
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -16,7 +15,6 @@ use axum::{
 use tokio::time::Instant;
 
 pub use self::phases::{Phases, follow};
-use self::text::Text;
 use super::Inside;
 use crate::{
     api::backend::{Backend, LiveServer, ProblemView, look},
@@ -26,6 +24,7 @@ use crate::{
         structure::Cluster,
     },
     model::server::ClusterId,
+    wire::metrics::{CONTENT_TYPE, Scrape},
 };
 
 /// Clusters that have series of their own.
@@ -67,26 +66,29 @@ pub struct Last(Mutex<Option<(Instant, String)>>);
 pub(super) async fn show(
     Extracted(inside): Extracted<Arc<Inside>>,
 ) -> ([(HeaderName, &'static str); 1], String) {
-    let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    let kind = [(header::CONTENT_TYPE, CONTENT_TYPE)];
     let last = || inside.last.0.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((at, text)) = &*last()
         && at.elapsed() < KEPT_FOR
     {
         return (kind, text.clone());
     }
-    let mut text = Text::default();
+    let mut text = Scrape::default();
     let gauge = inside.gauge.clone();
     if let Ok(gauges) = tokio::task::spawn_blocking(move || gauge()).await {
         of_node(&mut text, inside.node.as_ref(), &gauges);
     }
     of_clusters(&mut text, inside.node.as_ref()).await;
+    look(inside.node.as_ref(), |state| {
+        inside.phases.lock().unwrap_or_else(PoisonError::into_inner).track_clusters(state);
+    });
     inside.phases.lock().unwrap_or_else(PoisonError::into_inner).tell(&mut text);
-    let text = text.whole();
+    let text = text.into_text();
     *last() = Some((Instant::now(), text.clone()));
     (kind, text)
 }
 
-fn of_node(text: &mut Text, node: &dyn Backend, gauges: &Gauges) {
+fn of_node(text: &mut Scrape, node: &dyn Backend, gauges: &Gauges) {
     let leader = *node.leader().borrow();
     let flag = |is: bool| f64::from(u8::from(is));
     let mut gauge = |name: &'static str, help: &'static str, value: f64| text.gauge(name, help, &[], value);
@@ -106,7 +108,7 @@ fn of_node(text: &mut Text, node: &dyn Backend, gauges: &Gauges) {
     if let Some((count, last_s, most_s)) = gauges.syncs {
         gauge("quorate_raft_sync_last_seconds", "How long the last sync to disk took.", last_s);
         gauge("quorate_raft_sync_max_seconds", "The slowest sync to disk since the start.", most_s);
-        text.counter("quorate_raft_syncs_total", "Syncs of the log to disk.", &[], count as f64);
+        text.counter("quorate_raft_syncs_total", "Syncs of the log to disk.", &[], count);
     }
     for (peer, lacks) in &gauges.peers_lack {
         let help = "Entries of the log that another node lacks, as the leader knows.";
@@ -123,7 +125,7 @@ fn of_node(text: &mut Text, node: &dyn Backend, gauges: &Gauges) {
     text.gauge("quorate_clusters", "Clusters in the care of the group.", &[], clusters as f64);
 }
 
-async fn of_clusters(text: &mut Text, node: &dyn Backend) {
+async fn of_clusters(text: &mut Scrape, node: &dyn Backend) {
     let ids: Vec<ClusterId> =
         look(node, |state| state.clusters.keys().take(CLUSTERS_MOST).cloned().collect());
     let mut probes_late_ms = 0;
@@ -152,7 +154,7 @@ async fn of_clusters(text: &mut Text, node: &dyn Backend) {
 }
 
 fn of_cluster(
-    text: &mut Text,
+    text: &mut Scrape,
     state: &State,
     cluster: &Cluster,
     name: &str,
@@ -191,7 +193,7 @@ fn of_cluster(
 }
 
 /// One series for each code that there is, with the number of servers it concerns.
-fn of_problems(text: &mut Text, cluster: &str, problems: &[ProblemView]) {
+fn of_problems(text: &mut Scrape, cluster: &str, problems: &[ProblemView]) {
     let mut counted = std::collections::BTreeMap::<(String, &str), u32>::new();
     for problem in problems {
         let severity = match problem.severity {

@@ -1,12 +1,15 @@
 //! How long each phase of a recovery took, by the events of the log: from the start of the program on, so that what was counted
 //! before a restart does not count again.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use super::text::Text;
 use crate::{
     api::backend::{Backend, look},
-    core::replicated::{AuditEntry, State, audit::EventKind},
+    core::replicated::{AuditEntry, Kind, State, audit::EventKind, recovery::Ending},
+    wire::metrics::{Histogram, Scrape},
 };
 
 /// Bounds of the histograms, seconds.
@@ -15,44 +18,36 @@ const BOUNDS: [f64; 12] = [0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.
 const CLUSTERS_MOST: usize = 500;
 /// The name of the rest.
 const REST: &str = "_others";
+/// Each phase, with the event that ends it.
+const PHASES: [(&str, EventKind); 4] = [
+    ("decide", EventKind::Decided),
+    ("prepare", EventKind::Intent),
+    ("open", EventKind::Published),
+    ("finish", EventKind::RecoveryEnded),
+];
+const KINDS: [Kind; 3] = [Kind::Failover, Kind::Forced, Kind::Switchover];
+const ENDINGS: [Ending; 3] = [Ending::Succeeded, Ending::Failed, Ending::Cancelled];
 
 /// What was heard.
 #[derive(Default)]
 pub struct Phases {
     /// Of recoveries that run: when their last phase ended, log time.
     running: BTreeMap<u64, u64>,
-    /// By cluster and phase.
-    took: BTreeMap<(String, &'static str), Histogram>,
-    /// By cluster, kind and ending.
-    ended: BTreeMap<(String, String, String), u64>,
+    clusters: BTreeMap<String, ClusterCounts>,
 }
 
-#[derive(Default)]
-struct Histogram {
-    /// How many took no longer than each bound, and longer than the one before.
-    within: [u64; BOUNDS.len()],
-    count: u64,
-    sum: f64,
+/// The series of one cluster. All exist from zero, because `increase()` does not see the first value of a series.
+struct ClusterCounts {
+    /// In the order of `PHASES`.
+    took: [Histogram; PHASES.len()],
+    /// By kind and ending.
+    ended: BTreeMap<(String, String), u64>,
 }
 
-impl Histogram {
-    fn add(&mut self, seconds: f64) {
-        if let Some(n) = BOUNDS.iter().position(|bound| seconds <= *bound) {
-            self.within[n] += 1;
-        }
-        self.count += 1;
-        self.sum += seconds;
-    }
-}
-
-/// The phase that an event ends.
-fn ends(kind: EventKind) -> Option<&'static str> {
-    match kind {
-        EventKind::Decided => Some("decide"),
-        EventKind::Intent => Some("prepare"),
-        EventKind::Published => Some("open"),
-        EventKind::RecoveryEnded => Some("finish"),
-        _ => None,
+impl Default for ClusterCounts {
+    fn default() -> Self {
+        let ended = KINDS.iter().flat_map(|kind| ENDINGS.map(|ending| ((name(kind), name(&ending)), 0)));
+        Self { took: PHASES.map(|_| Histogram::new(BOUNDS)), ended: ended.collect() }
     }
 }
 
@@ -63,53 +58,51 @@ impl Phases {
         if event.kind == EventKind::RecoveryStarted {
             self.running.insert(id, event.at_ms);
         }
-        let Some(phase) = ends(event.kind) else { return };
-        let cluster = self.name(state, event);
+        let Some(phase) = PHASES.iter().position(|(_, end)| *end == event.kind) else { return };
         let since = match event.kind {
             EventKind::RecoveryEnded => self.running.remove(&id),
             _ => self.running.get_mut(&id).map(|since| std::mem::replace(since, event.at_ms)),
         };
         // It began before this program did.
         let Some(since) = since else { return };
-        let seconds = event.at_ms.saturating_sub(since) as f64 / 1_000.0;
-        self.took.entry((cluster.clone(), phase)).or_default().add(seconds);
+        let Some(cluster) = event.cluster.as_ref().and_then(|id| state.clusters.get(id)) else { return };
+        let counts = self.counts_of(cluster.name());
+        counts.took[phase].observe(event.at_ms.saturating_sub(since) as f64 / 1_000.0);
         if event.kind == EventKind::RecoveryEnded
             && let Some(recovery) = state.recoveries.get(&id)
         {
             let ending = recovery.ending.map_or("unknown".to_owned(), |ending| name(&ending));
-            *self.ended.entry((cluster, name(&recovery.kind), ending)).or_default() += 1;
+            *counts.ended.entry((name(&recovery.kind), ending)).or_default() += 1;
         }
     }
 
-    fn name(&self, state: &State, event: &AuditEntry) -> String {
-        let id = event.cluster.as_ref();
-        let alias = id.and_then(|id| state.clusters.get(id)).and_then(|cluster| cluster.alias.clone());
-        let name = alias.or_else(|| id.map(|id| id.0.clone())).unwrap_or_default();
-        let known =
-            self.took.range((name.clone(), "")..).next().is_some_and(|((first, _), _)| *first == name);
-        match known || self.took.len() < CLUSTERS_MOST * 4 {
-            true => name,
-            false => REST.to_owned(),
+    /// Creates the series of new clusters, and drops those of clusters that were renamed or forgotten.
+    pub(super) fn track_clusters(&mut self, state: &State) {
+        let names: BTreeSet<&str> = state.clusters.values().map(|cluster| cluster.name()).collect();
+        self.clusters.retain(|name, _| name == REST || names.contains(name.as_str()));
+        for name in names {
+            self.counts_of(name);
         }
+    }
+
+    fn counts_of(&mut self, cluster: &str) -> &mut ClusterCounts {
+        let has_room = self.clusters.contains_key(cluster) || self.clusters.len() < CLUSTERS_MOST;
+        self.clusters.entry(if has_room { cluster } else { REST }.to_owned()).or_default()
     }
 
     /// As metrics.
-    pub fn tell(&self, text: &mut Text) {
-        for ((cluster, phase), took) in &self.took {
-            let help = "How long the phases of recoveries and switchovers took, by log time.";
-            let mut within = 0;
-            let buckets = BOUNDS.iter().zip(took.within).map(|(bound, more)| {
-                within += more;
-                (*bound, within)
-            });
-            let labels = [("cluster", cluster.as_str()), ("phase", phase)];
-            let sums = (took.count, took.sum);
-            text.histogram("quorate_recovery_phase_seconds", help, &labels, buckets, sums);
-        }
-        for ((cluster, kind, ending), count) in &self.ended {
-            let help = "Recoveries and switchovers that ended.";
-            let labels = [("cluster", cluster.as_str()), ("kind", kind), ("ending", ending)];
-            text.counter("quorate_recoveries_ended_total", help, &labels, *count as f64);
+    pub fn tell(&self, scrape: &mut Scrape) {
+        for (cluster, counts) in &self.clusters {
+            for ((phase, _), took) in PHASES.iter().zip(&counts.took) {
+                let help = "How long the phases of recoveries and switchovers took, by log time.";
+                let labels = [("cluster", cluster.as_str()), ("phase", *phase)];
+                scrape.histogram("quorate_recovery_phase_seconds", help, &labels, took);
+            }
+            for ((kind, ending), count) in &counts.ended {
+                let help = "Recoveries and switchovers that ended.";
+                let labels = [("cluster", cluster.as_str()), ("kind", kind), ("ending", ending)];
+                scrape.counter("quorate_recoveries_ended_total", help, &labels, *count);
+            }
         }
     }
 }
