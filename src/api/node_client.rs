@@ -10,6 +10,7 @@ use std::{
 use futures::{
     FutureExt as _,
     future::{BoxFuture, Shared},
+    stream::BoxStream,
 };
 use tokio::{
     runtime::Handle,
@@ -18,8 +19,8 @@ use tokio::{
 };
 
 use super::backend::{
-    Backend, Backup, Checked, DiscoverWish, Discovered, Failure, GroupChange, GroupView, LeaderChannel,
-    LiveServer, PlanView, ProblemView, RoleChange,
+    Backend, Backup, Checked, DiscoverWish, Discovered, Failure, Found, GroupChange, GroupView,
+    LeaderChannel, LiveServer, PlanView, ProblemView, RoleChange,
 };
 use crate::{
     core::{
@@ -92,10 +93,28 @@ impl Backend for NodeClient {
         self.node.leader()
     }
 
+    fn watch_holds(&self, clusters: Vec<String>) -> BoxStream<'static, pb::Hold> {
+        self.node.watch_holds(clusters)
+    }
+
+    fn confirm_hold(&self, ticket: u64) {
+        self.node.confirm_hold(ticket);
+    }
+
     fn leader_channel(&self) -> Option<LeaderChannel> {
         // Whoever asks first opens it for all.
         let _there = self.node_client.enter();
         self.node.leader_channel()
+    }
+
+    async fn binlog_position(&self, address: &Address) -> Option<String> {
+        let address = address.clone();
+        self.there(|node| async move { node.binlog_position(&address).await }).await
+    }
+
+    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<Found> {
+        let (cluster, server) = (cluster.clone(), server.cloned());
+        self.there(|node| async move { node.check_warnings(&cluster, server.as_ref()).await }).await
     }
 
     async fn barrier(&self) -> Result<(), Failure> {

@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
+use super::proxies;
 use crate::{
     core::{
         operation::promotion::{Context, Effect, Event, Machine, Stage},
@@ -87,6 +88,7 @@ struct Driver {
 impl Driver {
     async fn run(mut self, recovery: Recovery, resumed: bool, mut inbox: mpsc::Receiver<Event>) {
         let policy = self.tools.read(|state| state.policy_of(&recovery.cluster).clone());
+        proxies::hold_before_fence(&self.tools, &recovery, policy.switchover_pause_ms).await;
         let mut machine = Machine::new(recovery, policy, self.tools.now_ms());
         let mut event = Event::Begin { resumed };
         let node = self.tools.node_id();

@@ -5,17 +5,27 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::{
+    FutureExt as _,
+    future::{join, join_all},
+};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{model::server::ClusterId, server::tools::Tools};
+use crate::{
+    core::replicated::{Kind, Recovery, recovery::Phase},
+    model::server::ClusterId,
+    server::tools::Tools,
+};
 
 /// The longest time that a switchover waits for proxies.
 const CONFIRM_WITHIN: Duration = Duration::from_millis(500);
+/// How much longer than `switchover_pause_ms` a hold lasts. It covers the wait for proxies and an undo.
+const HOLD_MARGIN_MS: u64 = 2_000;
 /// Requests that may be queued for one proxy.
 const QUEUE: usize = 64;
 
@@ -87,6 +97,30 @@ impl Proxies {
             }
         }
         confirmations
+    }
+}
+
+/// Asks the proxies of all nodes to hold their clients, if the recovery is a switchover that is about to fence.
+pub(super) async fn hold_before_fence(tools: &Tools, recovery: &Recovery, pause_ms: u64) {
+    if recovery.kind != Kind::Switchover || recovery.phase >= Phase::Intent || recovery.undo.is_some() {
+        return;
+    }
+    let expires_in_ms = pause_ms.saturating_add(HOLD_MARGIN_MS);
+    let hold = Hold { cluster: recovery.cluster.clone(), recovery: recovery.id, expires_in_ms };
+    let others = tools.ports.log.membership().nodes.into_keys().filter(|node| *node != tools.node_id());
+    let others = others
+        .map(|node| tools.ports.peers.hold_clients(node, hold.cluster.clone(), hold.recovery, expires_in_ms));
+    let mut all = pin!(join(hold_here(tools, &hold), join_all(others)));
+    let responses = match all.as_mut().now_or_never() {
+        Some(responses) => Some(responses),
+        None => tools.within(CONFIRM_WITHIN, all).await,
+    };
+    // A node that is down, or that runs the previous release, has no proxies to wait for.
+    if !responses.is_some_and(|(here, others)| here && !others.contains(&Ok(false))) {
+        tracing::warn!(
+            recovery = recovery.id,
+            "a proxy or node did not confirm the hold in time: the switchover goes on, and clients may see error 1290"
+        );
     }
 }
 

@@ -17,6 +17,7 @@ use crate::{
     },
     raft::{Peer, Raft},
     server::{
+        driver::proxies::{Hold, hold_here},
         group::SubmitError,
         ports::{
             Delegation, Judged,
@@ -130,6 +131,16 @@ impl PeerService for PeerApi {
         let read = self.raft.read_barrier().await;
         let read_index = read.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(ConfirmResponse { read_index }))
+    }
+
+    async fn hold_clients(
+        &self,
+        request: Request<v1::HoldClientsRequest>,
+    ) -> Result<Response<v1::HoldClientsResponse>, Status> {
+        let v1::HoldClientsRequest { cluster, recovery, expires_in_ms } = request.into_inner();
+        let hold = Hold { cluster: ClusterId(cluster), recovery, expires_in_ms };
+        let confirmed = hold_here(&self.answers.tools, &hold).await;
+        Ok(Response::new(v1::HoldClientsResponse { confirmed }))
     }
 
     async fn submit(&self, request: Request<SubmitRequest>) -> Result<Response<SubmitResponse>, Status> {

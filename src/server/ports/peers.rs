@@ -111,6 +111,18 @@ impl Peers for GrpcPeers {
         async move { Ok(said(client?.hello(request).await)?.feature_level) }.boxed()
     }
 
+    fn hold_clients(
+        &self,
+        node: u64,
+        cluster: ClusterId,
+        recovery: u64,
+        expires_in_ms: u64,
+    ) -> BoxFuture<'static, Result<bool, String>> {
+        let request = v1::HoldClientsRequest { cluster: cluster.0, recovery, expires_in_ms };
+        let client = self.client(node);
+        async move { Ok(said(client?.hold_clients(request).await)?.confirmed) }.boxed()
+    }
+
     fn submit(
         &self,
         node: u64,
