@@ -8,13 +8,20 @@ mod accept;
 mod board;
 mod dial;
 mod facts;
+mod files;
 mod forward;
 mod given;
+mod handshake;
+mod health;
+mod hold;
 mod http;
+mod keepalive;
 mod lead;
 mod listener;
 mod live;
+mod node;
 mod packet;
+mod reading;
 mod route;
 mod watch;
 mod wish;
@@ -24,13 +31,18 @@ use std::{num::NonZeroUsize, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use tokio::signal::unix::{SignalKind, signal};
-use tonic::transport::Channel;
+use tonic::{
+    metadata::{Ascii, MetadataValue},
+    transport::Channel,
+};
 
-use self::{accept::Doors, board::Board, listener::Terms, workers::Workers};
+use self::{accept::Doors, board::Board, files::FileBudget, listener::Terms, workers::Workers};
 use crate::model::address::Address;
 
 /// Shorter, and a server that is well could seem to be none.
 const HOLD_MIN: Duration = Duration::from_secs(1);
+/// The longest wait for one response of a node, unless [`Nodes`] sets another.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What it is started with.
 #[derive(Debug, Clone)]
@@ -52,8 +64,24 @@ pub struct Options {
 /// A node's name, and the way to it.
 pub type Way = (String, Channel);
 
-/// Runs until it is told to stop. `ways` gives the nodes; it is asked again on a reload, when certificates may have changed.
+/// The nodes to watch, and how to call them.
+#[derive(Clone)]
+pub struct Nodes {
+    /// The name and the channel of each node.
+    pub ways: Vec<Way>,
+    /// The value of the `authorization` header, if the nodes require a password.
+    pub login: Option<MetadataValue<Ascii>>,
+    /// The longest wait for one response.
+    pub timeout: Duration,
+}
+
+/// Runs the proxy without a login. See [`run_with`].
 pub async fn run(options: Options, ways: impl Fn() -> anyhow::Result<Vec<Way>>) -> anyhow::Result<()> {
+    run_with(options, || Ok(Nodes { ways: ways()?, login: None, timeout: DEFAULT_TIMEOUT })).await
+}
+
+/// Runs the proxy until SIGTERM or SIGINT. `nodes` is called again on SIGHUP, because certificates and passwords may have changed.
+pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes>) -> anyhow::Result<()> {
     let wishes = wish::all(&options.listen, options.config.as_deref())?;
     anyhow::ensure!(
         !wishes.is_empty(),
@@ -65,12 +93,15 @@ pub async fn run(options: Options, ways: impl Fn() -> anyhow::Result<Vec<Way>>) 
     );
     let (mut reload, mut terminate, mut interrupt) =
         (signal(SignalKind::hangup())?, signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    allow_many_files();
+    files::raise_limit();
+    let (first_nodes, workers) = (nodes()?, Workers::start(options.threads)?);
+    let files = FileBudget::new(wishes.len(), first_nodes.ways.len());
     let board = Arc::new(Board::default());
-    let terms = Arc::new(Terms::new(options.hold, options.held_max));
-    let mut doors = Doors::new(board.clone(), Workers::start(options.threads)?, terms);
+    let terms = Arc::new(Terms::new(options.hold, options.held_max, files));
+    let mut doors = Doors::new(board.clone(), workers, terms.clone());
     doors.open(wishes).await?;
-    let mut watching = watch::start(&board, ways()?);
+    let mut watching = watch::start(&board, first_nodes);
+    tokio::spawn(health::supervise(board.clone(), terms));
     if let Some(at) = &options.http {
         http::serve(at, board.clone()).await?;
     }
@@ -80,12 +111,12 @@ pub async fn run(options: Options, ways: impl Fn() -> anyhow::Result<Vec<Way>>) 
             _ = interrupt.recv() => break,
             _ = reload.recv() => {
                 let again = async {
-                    let (wishes, ways) = (wish::all(&options.listen, options.config.as_deref())?, ways()?);
+                    let (wishes, nodes) = (wish::all(&options.listen, options.config.as_deref())?, nodes()?);
                     doors.open(wishes).await?;
-                    anyhow::Ok(ways)
+                    anyhow::Ok(nodes)
                 };
                 match again.await.context("the reload is refused, and everything stays as it was") {
-                    Ok(ways) => watching = watch::start(&board, ways),
+                    Ok(nodes) => watching = watch::start(&board, nodes),
                     Err(error) => tracing::error!("{error:#}"),
                 }
             }
@@ -94,13 +125,4 @@ pub async fn run(options: Options, ways: impl Fn() -> anyhow::Result<Vec<Way>>) 
     drop(watching);
     doors.close();
     Ok(())
-}
-
-/// Each connection is two files.
-fn allow_many_files() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!("the number of open files stays at {:?}: {error}", limit.current);
-    }
 }

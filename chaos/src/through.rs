@@ -42,6 +42,11 @@ impl Proxy {
         Ok(Proxy { process: Proc::start(stage.run_dir, start)?, port })
     }
 
+    /// Sends a signal to the proxy.
+    pub fn signal(&self, signal: rustix::process::Signal) -> Result<()> {
+        self.process.signal(signal)
+    }
+
     /// Whether it has ended.
     pub fn ended(&self) -> bool {
         self.process.ended()

@@ -11,22 +11,26 @@ use std::{
         },
     },
     path::Path,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use anyhow::Context;
-use rustix::net::{
-    AddressFamily, SocketFlags, accept_with, listen,
-    sockopt::{set_socket_keepalive, socket_domain},
+use rustix::net::{AddressFamily, SendFlags, SocketFlags, accept_with, listen, send, sockopt::socket_domain};
+use tokio::{
+    io::Interest,
+    net::lookup_host,
+    task::JoinHandle,
+    time::{Instant, sleep, timeout_at},
 };
-use tokio::{io::Interest, net::lookup_host, task::JoinHandle, time::sleep};
 
 use super::{
     board::Board,
-    given,
+    files::FilePermit,
+    given, keepalive,
     lead::lead,
     listener::{Listener, Terms},
+    packet,
     wish::{At, Wish},
     workers::Workers,
 };
@@ -112,35 +116,58 @@ fn remove_file(at: &At) {
     }
 }
 
+/// Accepts clients. While the proxy is at its limit of open files, further clients wait in the kernel's backlog.
 async fn accept(socket: Arc<Socket>, listener: Arc<Listener>, workers: Arc<Workers>) {
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let is_file = socket_domain(&*socket) == Ok(AddressFamily::UNIX);
+    // When the clients in the backlog are refused, unless a permit becomes free before.
+    let mut deadline = None;
     loop {
-        match socket.async_io(Interest::READABLE, || Ok(accept_with(&*socket, flags)?)).await {
-            Ok(client) if is_file => workers.spawn(serve_file(client, listener.clone())),
-            Ok(client) => workers.spawn(serve_port(client, listener.clone())),
+        let accepted = socket.async_io(Interest::READABLE, || {
+            Ok(accept_with(&*socket, flags).inspect_err(|_| deadline = None)?)
+        });
+        let client = match accepted.await {
+            Ok(client) => client,
             // It went away before it was taken.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(error) => {
                 tracing::warn!(at = %listener.wish.at, "no connection can be taken: {error}");
                 sleep(PAUSE).await;
+                continue;
             }
+        };
+        let until = *deadline.get_or_insert_with(|| Instant::now() + listener.terms.hold);
+        let Ok(permit) = timeout_at(until, listener.terms.files.acquire()).await else {
+            refuse(&client, &listener);
+            continue;
+        };
+        deadline = None;
+        match is_file {
+            true => workers.spawn(serve_file(client, listener.clone(), permit)),
+            false => workers.spawn(serve_port(client, listener.clone(), permit)),
         }
     }
 }
 
+fn refuse(client: &OwnedFd, listener: &Listener) {
+    listener.counts.refused.fetch_add(1, Relaxed);
+    let text =
+        "quorate proxy: too many connections for its limit of open files; raise the limit (LimitNOFILE)";
+    let _ = send(client, &packet::error(packet::TOO_MANY, text), SendFlags::NOSIGNAL);
+}
+
 /// Sockets belong to the loop of the thread that they are made on.
-async fn serve_port(client: OwnedFd, listener: Arc<Listener>) {
-    let _ = set_socket_keepalive(&client, true);
+async fn serve_port(client: OwnedFd, listener: Arc<Listener>, permit: FilePermit) {
+    let _ = keepalive::enable(&client);
     if let Ok(client) = tokio::net::TcpStream::from_std(client.into()) {
         let _ = client.set_nodelay(true);
-        lead(client, listener).await;
+        lead(client, listener, permit).await;
     }
 }
 
-async fn serve_file(client: OwnedFd, listener: Arc<Listener>) {
+async fn serve_file(client: OwnedFd, listener: Arc<Listener>, permit: FilePermit) {
     if let Ok(client) = tokio::net::UnixStream::from_std(client.into()) {
-        lead(client, listener).await;
+        lead(client, listener, permit).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! What all nodes have said, and who is to know of it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -11,12 +11,15 @@ use super::{
     route::Route,
     wish::To,
 };
+use crate::model::address::Address;
 
 /// How well a node tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Seen {
     /// It knows what is to be known.
     Well,
+    /// Some replicas do not answer the node.
+    Partly,
     /// It answers, but hears no primary, or less of the log than others.
     Dimly,
     /// It does not answer.
@@ -69,6 +72,13 @@ impl Board {
         (before == Seen::Lost) != (seen == Seen::Lost)
     }
 
+    /// Prefers the other nodes to one that is slow to respond.
+    pub fn demote(&self, node: &str) {
+        if let Some(seen) = self.lock().nodes.get_mut(node) {
+            *seen = Seen::Dimly.max(*seen);
+        }
+    }
+
     /// All nodes.
     pub fn nodes(&self) -> Vec<(String, Seen)> {
         self.lock().nodes.iter().map(|(node, seen)| (node.clone(), *seen)).collect()
@@ -88,6 +98,60 @@ impl Board {
         names.sort();
         names.dedup();
         names
+    }
+
+    /// Returns the names, and the ids if they are known, of the clusters that have a listener for the primary.
+    pub fn primary_names_and_ids(&self) -> Vec<String> {
+        let inner = self.lock();
+        let names =
+            inner.listeners.iter().filter(|one| one.wish.to == To::Primary).map(|one| &one.wish.cluster);
+        let ids = names.clone().filter_map(|name| inner.clusters.get(name)).map(|known| &known.cluster);
+        let all: BTreeSet<&String> = names.chain(ids).filter(|name| !name.is_empty()).collect();
+        all.into_iter().cloned().collect()
+    }
+
+    /// Returns whether no request is on its way to the primary of the cluster with this id.
+    pub fn is_drained(&self, cluster: &str) -> bool {
+        let inner = self.lock();
+        let is_of_cluster =
+            |name: &String| inner.clusters.get(name).is_some_and(|known| known.cluster == cluster);
+        let of_primary = inner.listeners.iter().filter(|one| one.wish.to == To::Primary);
+        of_primary.filter(|one| is_of_cluster(&one.wish.cluster)).all(|one| one.live.is_drained())
+    }
+
+    /// Returns the replicas that readers may be routed to, and whether each answers the nodes.
+    pub fn replicas(&self) -> BTreeMap<Address, bool> {
+        let names = self.names(true);
+        let inner = self.lock();
+        let replicas =
+            names.iter().filter_map(|name| inner.clusters.get(name)).flat_map(|known| &known.replicas);
+        replicas.filter(|one| one.in_service).map(|one| (one.address.clone(), one.answers)).collect()
+    }
+
+    /// Records whether the proxy's own probe can reach a replica.
+    pub fn set_unreachable(&self, server: &Address, unreachable: bool) {
+        if unreachable {
+            let has_it = |_: &str, known: &Known| known.replicas.iter().any(|one| one.address == *server);
+            self.change(has_it, |known| {
+                if known.unreachable.insert(server.clone()) {
+                    tracing::warn!(%server, "the proxy cannot reach this replica");
+                }
+            });
+        } else {
+            self.change(
+                |_, known| known.unreachable.contains(server),
+                |known| {
+                    known.unreachable.remove(server);
+                },
+            );
+        }
+    }
+
+    /// Replaces the replicas in a reading that did not answer its node by what other nodes reported.
+    pub fn fill_gaps(&self, name: &str, reading: &mut Reading) {
+        if let Some(known) = self.lock().clusters.get(name) {
+            known.fill_gaps(reading);
+        }
     }
 
     /// Names that may mean the cluster of that id.

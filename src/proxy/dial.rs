@@ -4,20 +4,24 @@ use std::{
     collections::HashMap,
     io,
     net::SocketAddr,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-use rustix::net::sockopt::set_socket_keepalive;
 use tokio::{
     io::AsyncWriteExt as _,
     net::{TcpStream, lookup_host},
+    task::JoinHandle,
+    time::timeout,
 };
 
+use super::{files::FilePermit, handshake, keepalive, listener::Terms, packet};
 use crate::model::address::Address;
 
 /// How long the addresses behind a name are good.
 const FRESH: Duration = Duration::from_secs(5);
+/// After this a connection attempt starts over, because the kernel repeats it at ever longer intervals.
+const CONNECT_WITHIN: Duration = Duration::from_secs(4);
 
 /// Addresses behind names. Where a name cannot be resolved, the last ones are.
 #[derive(Debug, Default)]
@@ -45,27 +49,74 @@ impl Names {
     }
 }
 
-/// A connection on which the server has begun to speak. It is told `introduction` first.
-pub async fn greeted(names: &Names, server: &Address, introduction: &str) -> io::Result<TcpStream> {
+/// A connection on which the server has sent its first packet, which is still unread.
+pub struct Greeted {
+    pub stream: TcpStream,
+    /// The error that the server sent in place of a greeting, such as "Too many connections".
+    pub refusal: Option<String>,
+}
+
+/// A connection attempt for one client. If it is dropped unfinished, its handshake is finished in the background.
+pub struct Dial {
+    task: Option<JoinHandle<io::Result<Greeted>>>,
+    terms: Arc<Terms>,
+    permit: Arc<FilePermit>,
+}
+
+impl Dial {
+    /// Starts to connect. `permit` is the client's.
+    pub fn start(terms: &Arc<Terms>, server: &Address, introduction: &str, permit: &Arc<FilePermit>) -> Self {
+        let (shared, server, introduction) = (terms.clone(), server.clone(), introduction.to_owned());
+        let task = tokio::spawn(async move { greeted(&shared.names, &server, &introduction).await });
+        Self { task: Some(task), terms: terms.clone(), permit: permit.clone() }
+    }
+
+    /// Waits for the server's first packet.
+    pub async fn finish(mut self) -> io::Result<Greeted> {
+        let result = self.task.as_mut().expect("only `finish` and `drop` take the task").await;
+        self.task = None;
+        result?
+    }
+}
+
+impl Drop for Dial {
+    fn drop(&mut self) {
+        let Some(mut task) = self.task.take() else { return };
+        let (terms, permit) = (self.terms.clone(), self.permit.clone());
+        tokio::spawn(async move {
+            // A client that has gone leaves its permit behind. A client that tries another server still needs it.
+            if let Some(_permit) = Arc::into_inner(permit).or_else(|| terms.files.try_acquire())
+                && let Ok(Ok(Ok(greeted))) = timeout(handshake::FINISH_WITHIN, &mut task).await
+            {
+                handshake::finish(greeted.stream).await;
+            }
+            task.abort();
+        });
+    }
+}
+
+/// Connects, sends `introduction`, and waits for the server's first packet.
+pub async fn greeted(names: &Names, server: &Address, introduction: &str) -> io::Result<Greeted> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "its name has no address");
     for address in names.resolve(server).await? {
         match greets(address, introduction).await {
-            Ok(stream) => return Ok(stream),
+            Ok(greeted) => return Ok(greeted),
             Err(error) => last = error,
         }
     }
     Err(last)
 }
 
-async fn greets(address: SocketAddr, introduction: &str) -> io::Result<TcpStream> {
-    let mut stream = TcpStream::connect(address).await?;
+async fn greets(address: SocketAddr, introduction: &str) -> io::Result<Greeted> {
+    let mut stream = timeout(CONNECT_WITHIN, TcpStream::connect(address)).await??;
     stream.set_nodelay(true)?;
-    set_socket_keepalive(&stream, true)?;
+    keepalive::enable(&stream)?;
     if !introduction.is_empty() {
         stream.write_all(introduction.as_bytes()).await?;
     }
-    match stream.peek(&mut [0]).await? {
+    let mut start = [0; 256];
+    match stream.peek(&mut start).await? {
         0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it closes connections at once")),
-        _ => Ok(stream),
+        length => Ok(Greeted { stream, refusal: packet::refusal(&start[..length]) }),
     }
 }

@@ -10,6 +10,7 @@ use std::{
     pin::Pin,
     sync::atomic::Ordering::Relaxed,
     task::{Context, Poll, ready},
+    time::{Duration, Instant},
 };
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -18,6 +19,8 @@ use super::live::Traffic;
 
 /// Read at once, at most.
 const BUFFER: usize = 64 << 10;
+/// The time within which a server starts to run a request. Setting `read_only` waits for statements that are running.
+pub const REQUEST_STARTS_WITHIN: Duration = Duration::from_millis(100);
 
 thread_local! {
     static BUFFER_OF_THREAD: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER]);
@@ -35,25 +38,66 @@ struct Flow {
     bytes: u64,
 }
 
+/// The reason why forwarding ended without an error.
+#[derive(Debug, PartialEq, Eq)]
+pub enum End {
+    /// The client or the server closed the connection.
+    Closed,
+    /// The connection was drained for a switchover.
+    Drained,
+}
+
 /// Forwards until one side breaks, or the server has said all, or the client has and then the server.
-pub async fn forward<C, S>(client: &mut C, server: &mut S, traffic: &Traffic) -> io::Result<()>
+///
+/// If the client leaves without having sent anything, the server's connection stays open for the caller to finish the handshake.
+///
+/// A draining connection forwards no new request, and ends once the last request is answered. It is not just paused, because
+/// the locks of its open transaction could block another client's statement, for which the fence would then wait.
+pub async fn forward<C, S>(client: &mut C, server: &mut S, traffic: &Traffic) -> io::Result<End>
 where
     C: AsyncRead + AsyncWrite + Unpin,
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let (mut up, mut down) = (Flow::default(), Flow::default());
+    // When the client sent its last bytes, if the server has sent none since.
+    let mut unanswered_since: Option<Instant> = None;
     poll_fn(|context| {
-        let asked = up.poll(context, client, server);
+        let draining = traffic.drain.is_requested(context);
+        let (up_before, down_before) = (up.bytes, down.bytes);
+        let asked = if draining { up.poll_kept(context, server) } else { up.poll(context, client, server) };
         let answered = down.poll(context, server, client);
         traffic.up.store(up.bytes, Relaxed);
         traffic.down.store(down.bytes, Relaxed);
+        if down.bytes > down_before {
+            unanswered_since = None;
+        } else if up.bytes > up_before {
+            unanswered_since = Some(Instant::now());
+        }
         if let Poll::Ready(Err(error)) = asked {
             return Poll::Ready(Err(error));
         }
         // A server that has said all reads no more. One whose client has may still work, and answer.
-        answered
+        if answered?.is_ready() || up.ended && up.bytes == 0 {
+            return Poll::Ready(Ok(End::Closed));
+        }
+        if draining {
+            let is_answered = unanswered_since.is_none() && down.kept.is_empty();
+            // Some requests have no response, such as closing a prepared statement. The next request shows that.
+            if is_answered || !up.ended && has_input(context, client) {
+                return Poll::Ready(Ok(End::Drained));
+            }
+            if unanswered_since.is_none_or(|since| since.elapsed() >= REQUEST_STARTS_WITHIN) {
+                traffic.drain.set_quiet();
+            }
+        }
+        Poll::Pending
     })
     .await
+}
+
+/// Returns whether the client has sent something or has left. What it sent is lost.
+fn has_input(context: &mut Context<'_>, client: &mut (impl AsyncRead + Unpin)) -> bool {
+    Pin::new(client).poll_read(context, &mut ReadBuf::new(&mut [0])).is_ready()
 }
 
 impl Flow {
@@ -66,6 +110,9 @@ impl Flow {
     ) -> Poll<io::Result<()>> {
         loop {
             ready!(self.poll_kept(context, to))?;
+            if self.ended && self.bytes == 0 {
+                return Poll::Ready(Ok(()));
+            }
             if self.ended {
                 return Pin::new(to).poll_shutdown(context);
             }

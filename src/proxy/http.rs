@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fmt::{Display, Write as _},
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
@@ -14,7 +13,10 @@ use super::{
     board::{Board, Seen},
     listener::Listener,
 };
-use crate::model::address::Address;
+use crate::{
+    model::address::Address,
+    wire::metrics::{CONTENT_TYPE, Scrape},
+};
 
 /// Answers until it is aborted.
 pub async fn serve(at: &Address, board: Arc<Board>) -> anyhow::Result<JoinHandle<()>> {
@@ -43,71 +45,71 @@ async fn ready(State(board): State<Arc<Board>>) -> (StatusCode, String) {
 }
 
 async fn metrics(State(board): State<Arc<Board>>) -> ([(&'static str, &'static str); 1], String) {
-    ([("content-type", "text/plain; version=0.0.4")], text(&board))
+    ([("content-type", CONTENT_TYPE)], scrape(&board).into_text())
 }
 
-/// A figure of each listener.
-type OfListener = fn(&Listener) -> u64;
+/// The metrics of the listeners at one address. After a reload, the old listener lives on for as long as it has connections.
+#[derive(Default)]
+struct Totals {
+    routed: u64,
+    refused: u64,
+    ended: u64,
+    received: u64,
+    sent: u64,
+    waiting: usize,
+    open: BTreeMap<String, usize>,
+}
 
-const OF_LISTENERS: [(&str, &str, &str, OfListener); 6] = [
-    ("connections_total", "counter", "Connections that were led to a server.", |one| {
-        one.counts.led.load(Relaxed)
-    }),
-    ("refused_connections_total", "counter", "Connections that no server took in time.", |one| {
-        one.counts.refused.load(Relaxed)
-    }),
-    ("ended_connections_total", "counter", "Connections ended because their server was replaced.", |one| {
-        one.counts.ended.load(Relaxed)
-    }),
-    ("waiting_connections", "gauge", "Connections that wait for a server.", |one| one.waiting() as u64),
-    ("received_bytes_total", "counter", "Bytes from clients.", |one| one.live.passed().0),
-    ("sent_bytes_total", "counter", "Bytes to clients.", |one| one.live.passed().1),
-];
-
-fn text(board: &Board) -> String {
-    let mut text = String::new();
-    let listeners = board.listeners();
-    for (name, kind, help, value) in OF_LISTENERS {
-        head(&mut text, name, kind, help);
-        // One that was changed by a reload lives on beside its successor as long as it has connections.
-        let mut sums: BTreeMap<String, u64> = BTreeMap::new();
-        for one in &listeners {
-            *sums.entry(labels(one)).or_default() += value(one);
-        }
-        sums.iter().for_each(|(labels, sum)| line(&mut text, name, labels, sum));
-    }
-    head(&mut text, "connections", "gauge", "Open connections, by server.");
-    let mut open: BTreeMap<String, usize> = BTreeMap::new();
-    for one in &listeners {
-        for (server, count) in one.live.servers() {
-            *open.entry(format!("{},server=\"{server}\"", labels(one))).or_default() += count;
+impl Totals {
+    fn add(&mut self, listener: &Listener) {
+        self.routed += listener.counts.led.load(Relaxed);
+        self.refused += listener.counts.refused.load(Relaxed);
+        self.ended += listener.counts.ended.load(Relaxed);
+        let (received, sent) = listener.live.passed();
+        self.received += received;
+        self.sent += sent;
+        self.waiting += listener.waiting();
+        for (server, count) in listener.live.servers() {
+            *self.open.entry(server.to_string()).or_default() += count;
         }
     }
-    open.iter().for_each(|(labels, count)| line(&mut text, "connections", labels, count));
-    head(&mut text, "primary_epoch", "gauge", "Counts the cluster's primaries.");
+}
+
+fn scrape(board: &Board) -> Scrape {
+    let mut listeners: BTreeMap<(String, String), Totals> = BTreeMap::new();
+    for listener in board.listeners() {
+        let key = (listener.wish.at.to_string(), listener.wish.cluster.clone());
+        listeners.entry(key).or_default().add(&listener);
+    }
+    let mut scrape = Scrape::default();
+    for ((at, cluster), totals) in &listeners {
+        let labels = [("listener", at.as_str()), ("cluster", cluster.as_str())];
+        let mut counter = |name, help, value| scrape.counter(name, help, &labels, value);
+        counter(
+            "quorate_proxy_connections_total",
+            "Connections that were routed to a server.",
+            totals.routed,
+        );
+        let help = "Connections that no server took in time.";
+        counter("quorate_proxy_refused_connections_total", help, totals.refused);
+        let help = "Connections closed because their server was replaced or is dead.";
+        counter("quorate_proxy_ended_connections_total", help, totals.ended);
+        counter("quorate_proxy_received_bytes_total", "Bytes from clients.", totals.received);
+        counter("quorate_proxy_sent_bytes_total", "Bytes to clients.", totals.sent);
+        let help = "Connections that wait for a server.";
+        scrape.gauge("quorate_proxy_waiting_connections", help, &labels, totals.waiting as f64);
+        for (server, count) in &totals.open {
+            let labels = [labels[0], labels[1], ("server", server.as_str())];
+            scrape.gauge("quorate_proxy_connections", "Open connections, by server.", &labels, *count as f64);
+        }
+    }
     for (cluster, epoch) in board.epochs() {
-        line(&mut text, "primary_epoch", &format!("cluster=\"{}\"", escaped(&cluster)), epoch);
+        let help = "Counts the cluster's primaries.";
+        scrape.gauge("quorate_proxy_primary_epoch", help, &[("cluster", &cluster)], epoch as f64);
     }
-    head(&mut text, "node_heard", "gauge", "Whether the node is watched now.");
     for (node, seen) in board.nodes() {
-        line(&mut text, "node_heard", &format!("node=\"{}\"", escaped(&node)), u8::from(seen != Seen::Lost));
+        let (help, heard) = ("Whether the node is watched now.", u8::from(seen != Seen::Lost));
+        scrape.gauge("quorate_proxy_node_heard", help, &[("node", &node)], heard.into());
     }
-    text
-}
-
-fn labels(listener: &Listener) -> String {
-    let (at, cluster) = (listener.wish.at.to_string(), &listener.wish.cluster);
-    format!("listener=\"{}\",cluster=\"{}\"", escaped(&at), escaped(cluster))
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
-}
-
-fn head(text: &mut String, name: &str, kind: &str, help: &str) {
-    let _ = writeln!(text, "# HELP quorate_proxy_{name} {help}\n# TYPE quorate_proxy_{name} {kind}");
-}
-
-fn line(text: &mut String, name: &str, labels: &str, value: impl Display) {
-    let _ = writeln!(text, "quorate_proxy_{name}{{{labels}}} {value}");
+    scrape
 }

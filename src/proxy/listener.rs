@@ -13,9 +13,11 @@ use tokio::sync::watch;
 
 use super::{
     dial::Names,
+    files::FileBudget,
+    health::FailingReplicas,
     live::{Live, Traffic},
     route::Route,
-    wish::Wish,
+    wish::{To, Wish},
 };
 use crate::model::address::Address;
 
@@ -28,12 +30,17 @@ pub struct Terms {
     held: AtomicUsize,
     /// Addresses behind servers' names.
     pub names: Names,
+    /// The permits for open files.
+    pub files: FileBudget,
+    /// The replicas that are tried last.
+    pub failing: FailingReplicas,
 }
 
 impl Terms {
     /// As the command line has them.
-    pub fn new(hold: Duration, held_max: usize) -> Self {
-        Self { hold, held_max, held: AtomicUsize::new(0), names: Names::default() }
+    pub fn new(hold: Duration, held_max: usize, files: FileBudget) -> Self {
+        let (names, failing) = Default::default();
+        Self { hold, held_max, held: AtomicUsize::new(0), names, files, failing }
     }
 }
 
@@ -90,6 +97,7 @@ impl Listener {
         if changed {
             let route = self.route.borrow();
             self.live.keep(|server| route.lets_stay(server));
+            self.live.set_draining(route.draining);
         }
     }
 
@@ -100,7 +108,13 @@ impl Listener {
 
     /// The next server for a new connection.
     pub fn choose(&self, route: &Route, failed: &[Address]) -> Option<Address> {
-        route.choose(failed, |server| self.live.of(server))
+        let choose = |avoided: &[Address]| route.choose(avoided, |server| self.live.of(server));
+        match self.wish.to {
+            To::Primary => choose(failed),
+            To::Replicas { .. } => {
+                choose(&[failed, &self.terms.failing.list()].concat()).or_else(|| choose(failed))
+            }
+        }
     }
 
     /// Takes up a connection to that server, if it is still one to be led to.
@@ -110,7 +124,8 @@ impl Listener {
         let number = self.live.enter(server.clone(), end, traffic.clone());
         let entered = Entered { listener: self.clone(), number, traffic };
         // Looked at after it is known to `lead`: one of both sees the other.
-        self.route.borrow().lets_stay(&server).then_some((entered, registration))
+        let route = self.route.borrow();
+        (route.lets_stay(&server) && !route.draining).then_some((entered, registration))
     }
 
     /// How many wait.

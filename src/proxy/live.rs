@@ -4,11 +4,15 @@ use std::{
     collections::HashMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
+    task::Context,
 };
 
-use futures::future::AbortHandle;
+use futures::{future::AbortHandle, task::AtomicWaker};
 
 use crate::model::address::Address;
 
@@ -19,6 +23,37 @@ pub struct Traffic {
     pub up: AtomicU64,
     /// To clients.
     pub down: AtomicU64,
+    /// Whether the connection is to be closed for a switchover.
+    pub drain: Drain,
+}
+
+/// The request to close a connection as soon as its running statement has been answered.
+#[derive(Debug, Default)]
+pub struct Drain {
+    requested: AtomicBool,
+    /// The connection stays open, but no request is on its way to the server.
+    quiet: AtomicBool,
+    waker: AtomicWaker,
+}
+
+impl Drain {
+    /// Returns whether draining is requested, and wakes the task when that changes.
+    pub fn is_requested(&self, context: &Context<'_>) -> bool {
+        self.waker.register(context.waker());
+        self.requested.load(SeqCst)
+    }
+
+    /// Reports that the fence need not wait for this connection.
+    pub fn set_quiet(&self) {
+        self.quiet.store(true, SeqCst);
+    }
+
+    fn request(&self, requested: bool) {
+        if self.requested.swap(requested, SeqCst) != requested {
+            self.quiet.store(false, SeqCst);
+            self.waker.wake();
+        }
+    }
 }
 
 impl Traffic {
@@ -83,6 +118,16 @@ impl Live {
     pub fn keep(&self, stays: impl Fn(&Address) -> bool) {
         let inner = self.lock();
         inner.open.values().filter(|one| !stays(&one.server)).for_each(|one| one.end.abort());
+    }
+
+    /// Starts or stops draining all connections.
+    pub fn set_draining(&self, draining: bool) {
+        self.lock().open.values().for_each(|one| one.traffic.drain.request(draining));
+    }
+
+    /// Returns whether every draining connection is closed or quiet.
+    pub fn is_drained(&self) -> bool {
+        self.lock().open.values().all(|one| one.traffic.drain.quiet.load(SeqCst))
     }
 
     /// Whether there is none.

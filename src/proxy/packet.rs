@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+/// The first byte of an error packet.
+pub const ERROR: u8 = 0xff;
 /// `ER_CON_COUNT_ERROR`: too many connections.
 pub const TOO_MANY: u16 = 1040;
 /// `ER_SERVER_SHUTDOWN`: drivers connect again after it.
@@ -10,12 +12,19 @@ pub const NOBODY: u16 = 1053;
 /// An error in the place of a server's greeting. There it has no SQL state: the client has not said yet that it knows any.
 pub fn error(code: u16, text: &str) -> Vec<u8> {
     let text: String = text.chars().take(400).collect();
-    let length = u32::try_from(3 + text.len()).unwrap_or_default();
-    let mut packet = length.to_le_bytes()[..3].to_vec();
-    packet.extend([0, 0xff]);
-    packet.extend(code.to_le_bytes());
-    packet.extend(text.as_bytes());
-    packet
+    frame(0, &[&[ERROR][..], &code.to_le_bytes(), text.as_bytes()].concat())
+}
+
+/// Returns a packet with this sequence number.
+pub fn frame(sequence: u8, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(payload.len()).unwrap_or_default().to_le_bytes();
+    [&length[..3], &[sequence], payload].concat()
+}
+
+/// Returns the error that a server sent in place of its greeting, if `start` is the start of one.
+pub fn refusal(start: &[u8]) -> Option<String> {
+    let [_, _, _, 0, ERROR, low, high, text @ ..] = start else { return None };
+    Some(format!("error {}: {}", u16::from_le_bytes([*low, *high]), String::from_utf8_lossy(text)))
 }
 
 /// Version 1 of the PROXY protocol: who connected, and to which address.

@@ -13,6 +13,10 @@ pub struct Route {
     pub groups: Vec<Vec<Address>>,
     /// Servers whose connections live on; `None`: all do.
     stay: Option<Vec<Address>>,
+    /// The server that is being promoted, to which waiting clients connect in advance.
+    pub candidate: Option<Address>,
+    /// Connections are closed as soon as their running statement has been answered.
+    pub draining: bool,
 }
 
 impl Route {
@@ -45,11 +49,13 @@ impl Route {
 
 fn to_primary(known: &Known) -> Route {
     if known.is_between() {
-        return Route { groups: Vec::new(), stay: Some(Vec::new()) };
+        return Route { stay: Some(Vec::new()), candidate: known.candidate().cloned(), ..Route::default() };
     }
     // Two or none are seen: where the old ones are is as good as anywhere.
     let Some(primary) = &known.primary else { return Route::default() };
-    Route { groups: vec![vec![primary.clone()]], stay: Some(vec![primary.clone()]) }
+    let draining = known.is_held();
+    let groups = if draining { Vec::new() } else { vec![vec![primary.clone()]] };
+    Route { groups, stay: Some(vec![primary.clone()]), candidate: None, draining }
 }
 
 fn to_replicas(known: &Known, max_lag_s: Option<u64>, datacenter: Option<&str>, or_primary: bool) -> Route {
@@ -57,17 +63,20 @@ fn to_replicas(known: &Known, max_lag_s: Option<u64>, datacenter: Option<&str>, 
         Some(most) => replica.lag_s.is_some_and(|lag| lag <= most),
         None => replica.in_time,
     };
-    let fit = known.replicas.iter().filter(|one| one.in_service && one.replicates && in_time(one));
+    let in_service = || known.replicas.iter().filter(|one| one.in_service && !known.is_dead(one));
+    let (full, fit): (Vec<&Replica>, Vec<&Replica>) =
+        in_service().filter(|one| one.replicates && in_time(one)).partition(|one| one.full);
     let (near, far): (Vec<&Replica>, Vec<&Replica>) =
-        fit.partition(|one| datacenter.is_none_or(|wished| one.datacenter == wished));
+        fit.into_iter().partition(|one| datacenter.is_none_or(|wished| one.datacenter == wished));
     let addresses = |some: Vec<&Replica>| some.into_iter().map(|one| one.address.clone()).collect::<Vec<_>>();
     let last = known.primary.iter().filter(|_| or_primary && !known.is_between()).cloned().collect();
-    let groups = [addresses(near), addresses(far), last];
-    let in_service = known.replicas.iter().filter(|one| one.in_service).map(|one| &one.address);
-    let stay = in_service.chain(&known.primary).cloned().collect();
+    // A full replica may have room again by now, so it is better than none.
+    let groups = [addresses(near), addresses(far), last, addresses(full)];
+    let stay = in_service().map(|one| &one.address).chain(&known.primary).cloned().collect();
     Route {
         groups: groups.into_iter().filter(|group| !group.is_empty()).collect(),
         stay: (!known.cluster.is_empty()).then_some(stay),
+        ..Route::default()
     }
 }
 
@@ -88,6 +97,8 @@ mod tests {
             address,
             datacenter,
             in_service: true,
+            answers: true,
+            full: false,
             replicates: true,
             in_time: lag_s <= 10,
             lag_s: Some(lag_s),
@@ -109,7 +120,7 @@ mod tests {
         let mut known = known(vec![replica(2, "", 0)]);
         let before = Route::of(&known, &To::Primary);
         assert!(before.leads_to(&db(1)) && before.lets_stay(&db(1)) && !before.lets_stay(&db(2)));
-        known.hear(2, Told::Promoting);
+        known.hear(2, Told::Promoting(None));
         let between = Route::of(&known, &To::Primary);
         assert!(between.groups.is_empty() && !between.lets_stay(&db(1)));
         known.hear(3, Told::Promoted(db(2)));
@@ -134,7 +145,7 @@ mod tests {
         assert_eq!(wish(None, None, false), [vec![db(2), db(3), db(4)]]);
         assert_eq!(wish(Some(5), Some("b"), false), [vec![db(3)], vec![db(2)]]);
         assert_eq!(wish(Some(5), Some("c"), true), [vec![db(2), db(3)], vec![db(1)]]);
-        let route = Route { groups: wish(Some(10), Some("b"), true), stay: None };
+        let route = Route { groups: wish(Some(10), Some("b"), true), ..Route::default() };
         let busy = |one: &Address| if *one == db(3) { 2 } else { 1 };
         assert_eq!(route.choose(&[], busy), Some(db(4)));
         assert_eq!(route.choose(&[db(4)], busy), Some(db(3)));

@@ -1,26 +1,29 @@
 //! Watches all nodes at once, each by a stream of events and readings of its own: whoever hears of a new primary first tells
 //! it, and one that is cut off, or gone, costs nothing.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use tokio::{
     sync::mpsc,
     task::JoinSet,
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
-use tonic::{Code, Status, Streaming, transport::Channel};
+use tonic::{Code, Status, Streaming};
 
 use super::{
-    Way,
+    Nodes,
     board::{Board, Seen},
-    facts::{Reading, Replica, Told},
+    facts::{Reading, Told},
+    hold,
+    node::Node,
+    reading,
 };
-use crate::proto::v1::{self as pb, events_client::EventsClient, topology_client::TopologyClient};
+use crate::proto::v1 as pb;
 
 /// A lost node is tried again after this.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// One answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// After this another node is asked about the replicas.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// A node sends a bookmark every 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(25);
 /// How often replicas are looked at.
@@ -50,16 +53,16 @@ const UNDOING: &str = "undoing";
 const ENDED: &str = "recovery_ended";
 
 struct Watcher {
-    name: String,
-    channel: Channel,
+    node: Node,
     board: Arc<Board>,
 }
 
 /// Watches until it is dropped.
-pub fn start(board: &Arc<Board>, ways: Vec<Way>) -> JoinSet<()> {
+pub fn start(board: &Arc<Board>, nodes: Nodes) -> JoinSet<()> {
+    let Nodes { ways, login, timeout } = nodes;
     board.watch(ways.iter().map(|(name, _)| name.clone()));
-    let watchers = ways.into_iter().map(|(name, channel)| Watcher { name, channel, board: board.clone() });
-    watchers.map(Watcher::watch).collect()
+    let nodes = ways.into_iter().map(|(name, channel)| Node { name, channel, login: login.clone(), timeout });
+    nodes.map(|node| Watcher { node, board: board.clone() }.watch()).collect()
 }
 
 impl Watcher {
@@ -68,8 +71,8 @@ impl Watcher {
         loop {
             let Err(status) = self.follow().await;
             // Once a loss, not once an attempt.
-            if self.board.see(&self.name, Seen::Lost) || !told {
-                tracing::warn!(node = self.name, "not heard: {}; what is known holds", status.message());
+            if self.board.see(&self.node.name, Seen::Lost) || !told {
+                tracing::warn!(node = self.node.name, "not heard: {}; what is known holds", status.message());
             }
             told = true;
             sleep(AGAIN_AFTER).await;
@@ -78,14 +81,14 @@ impl Watcher {
 
     /// Until the node is lost.
     async fn follow(&self) -> Result<Infallible, Status> {
-        let mut node = EventsClient::new(self.channel.clone());
-        let kinds = KINDS.map(str::to_owned).to_vec();
-        let filter = Some(pb::EventFilter { cluster: String::new(), kinds });
-        let request = pb::WatchEventsRequest { from_index: 0, only_new: true, filter };
-        let events = within(node.watch_events(request)).await?.into_inner();
+        let events = self.node.watch_events(KINDS.map(str::to_owned).to_vec()).await?;
         // After the stream has begun: what changes from now on is in it. Side by side: no word waits for an answer.
         let (ask, asked) = mpsc::unbounded_channel();
-        let (never, _) = tokio::try_join!(self.listen(events, ask), self.look(asked))?;
+        let holds = async {
+            hold::serve(&self.node, &self.board).await;
+            Ok(())
+        };
+        let (never, ..) = tokio::try_join!(self.listen(events, ask), self.look(asked), holds)?;
         match never {}
     }
 
@@ -121,10 +124,17 @@ impl Watcher {
         loop {
             let mut seen = Seen::Well;
             for name in &names {
-                seen = seen.max(self.read(name).await?);
+                let mut read = pin!(self.read(name));
+                seen = seen.max(match timeout(SLOW_AFTER, &mut read).await {
+                    Ok(read) => read?,
+                    Err(_) => {
+                        self.board.demote(&self.node.name);
+                        read.await?
+                    }
+                });
             }
-            if self.board.see(&self.name, seen) {
-                tracing::info!(node = self.name, "heard");
+            if !names.is_empty() && self.board.see(&self.node.name, seen) {
+                tracing::info!(node = self.node.name, "heard");
             }
             names.clear();
             tokio::select! {
@@ -138,7 +148,7 @@ impl Watcher {
                     names = match count.is_multiple_of(ALL_EVERY) {
                         true => self.board.names(false),
                         // One node is enough.
-                        false if self.board.is_best(&self.name) => self.board.names(true),
+                        false if self.board.is_best(&self.node.name) => self.board.names(true),
                         false => Vec::new(),
                     };
                 }
@@ -148,9 +158,18 @@ impl Watcher {
 
     /// Reads what the node itself knows; where that is behind what others said, what the majority does.
     async fn read(&self, name: &str) -> Result<Seen, Status> {
-        let Some(reading) = self.ask(name, true).await? else { return Ok(Seen::Well) };
+        let Some(mut reading) = self.ask(name, true).await? else { return Ok(Seen::Well) };
+        let seen = match reading.replicas.iter().all(|replica| replica.answers || !replica.in_service) {
+            _ if !reading.hears_primary => Seen::Dimly,
+            true => Seen::Well,
+            false => Seen::Partly,
+        };
+        // A node that is cut off from the replicas must not take them away from the readers.
+        if !self.board.is_best(&self.node.name) {
+            self.board.fill_gaps(name, &mut reading);
+        }
         if self.board.read(name, &reading, None) {
-            return Ok(if reading.hears_primary { Seen::Well } else { Seen::Dimly });
+            return Ok(seen);
         }
         let (newest, _) = self.board.newest(name);
         if let Ok(Some(reading)) = self.ask(name, false).await {
@@ -161,15 +180,14 @@ impl Watcher {
 
     /// A server by whose name a cluster is known may have been forgotten since: then by its id.
     async fn ask(&self, name: &str, stale: bool) -> Result<Option<Reading>, Status> {
-        let mut node = TopologyClient::new(self.channel.clone());
         for cluster in [name.to_owned(), self.board.newest(name).1] {
             if cluster.is_empty() {
                 continue;
             }
-            match within(node.get_cluster(pb::GetClusterRequest { cluster, stale })).await {
-                Ok(cluster) => return Ok(Some(reading(cluster.into_inner()))),
+            match self.node.get_cluster(cluster, stale).await {
+                Ok(cluster) => return Ok(Some(reading::of(&cluster))),
                 Err(status) if status.code() == Code::NotFound => {
-                    tracing::debug!(node = self.name, "{}", status.message());
+                    tracing::debug!(node = self.node.name, "{}", status.message());
                 }
                 Err(status) => return Err(status),
             }
@@ -181,48 +199,10 @@ impl Watcher {
 /// What an event says of its cluster's primary.
 fn told(event: &pb::Event) -> Option<Told> {
     match event.kind.as_str() {
-        DECIDED => Some(Told::Promoting),
-        UNDOING | ENDED => Some(Told::Settled),
+        DECIDED => Some(Told::Promoting(event.server.parse().ok())),
+        UNDOING => Some(Told::Undoing),
+        ENDED => Some(Told::Settled),
         PUBLISHED => event.server.parse().ok().map(Told::Promoted),
         _ => None,
     }
-}
-
-async fn within<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    timeout(ANSWER_WITHIN, answer)
-        .await
-        .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
-}
-
-fn reading(cluster: pb::Cluster) -> Reading {
-    let members = cluster.members.iter().filter(|member| member.address != cluster.primary);
-    Reading {
-        index: cluster.log_index,
-        epoch: cluster.primary_epoch,
-        primary: cluster.primary.parse().ok(),
-        idle: cluster.recovery.is_none(),
-        hears_primary: cluster
-            .members
-            .iter()
-            .any(|member| member.address == cluster.primary && hears(member)),
-        replicas: members.filter_map(replica).collect(),
-        cluster: cluster.cluster,
-    }
-}
-
-fn hears(member: &pb::Member) -> bool {
-    member.live.as_ref().is_some_and(|live| live.fresh)
-}
-
-fn replica(member: &pb::Member) -> Option<Replica> {
-    let follows = matches!(member.role(), pb::Role::Replica | pb::Role::Intermediate);
-    let answers = matches!(member.status.as_str(), "ok" | "lag");
-    Some(Replica {
-        address: member.address.parse().ok()?,
-        datacenter: member.datacenter.clone(),
-        in_service: member.state() == pb::MemberState::Normal,
-        replicates: follows && answers && member.downtime.is_none(),
-        in_time: member.status == "ok",
-        lag_s: member.live.as_ref().and_then(|live| live.lag_s),
-    })
 }

@@ -7,6 +7,7 @@ use crate::{
     through::{App, Proxy},
 };
 use anyhow::{Context, Result};
+use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 /// What is played here.
@@ -26,6 +27,11 @@ pub const ALL: &[Scenario] = &[
     .varying(FAULTS)
     .with_two_writers(),
     Scenario::new(
+        "proxy-switchovers",
+        "Clients of `quorate proxy` get no read-only error in switchovers, and a frozen proxy does not stop one",
+        |stage| Box::pin(switchovers(stage)),
+    ),
+    Scenario::new(
         "proxy-without-nodes",
         "All nodes are gone, and the proxy leads on; they come back, the primary dies, and it follows",
         |stage| Box::pin(without_nodes(stage)),
@@ -42,6 +48,32 @@ async fn follows(stage: &mut Stage<'_>) -> Result<()> {
     let since = Instant::now();
     replace_primary(stage).await?;
     judge(stage, &proxy, &app, since).await
+}
+
+async fn switchovers(stage: &mut Stage<'_>) -> Result<()> {
+    let proxy = Proxy::start(stage)?;
+    let app = App::start(stage, &proxy).await?;
+    stage.mark_fault();
+    stage.fault_is_in_place();
+    for number in [2, 1] {
+        let since = Instant::now();
+        planned::switch_to(stage, number).await?;
+        app.wait_writes(stage.primary().server_id(), since).await?;
+        stage.record.notes.push(app.story(since));
+    }
+    // On an overloaded machine the proxy may miss its deadline, and the leader then logs that the promise does not hold.
+    let was_late = stage.group.nodes.iter().any(|node| {
+        std::fs::read_to_string(node.log()).is_ok_and(|log| log.contains("did not confirm the hold in time"))
+    });
+    let read_only = app.errors().iter().filter(|(_, error)| error.contains("server error 1290")).count();
+    if read_only > 0 && !was_late {
+        stage.record.violations.push(format!("clients of the proxy got error 1290 {read_only} times"));
+    }
+    proxy.signal(Signal::STOP)?;
+    let since = Instant::now();
+    planned::switch_to(stage, 2).await?;
+    proxy.signal(Signal::CONT)?;
+    app.wait_writes(stage.topology.server(2).server_id(), since).await
 }
 
 async fn tries_each(stage: &mut Stage<'_>) -> Result<()> {

@@ -1,0 +1,70 @@
+//! Holds the clients of a primary before a switchover makes it read-only, and confirms that to the node that asked.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::{Code, Status};
+
+use super::{board::Board, facts::Told, forward::REQUEST_STARTS_WITHIN, node::Node};
+use crate::proto::v1 as pb;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long clients keep waiting for a decided switchover after its hold has expired.
+const ABANDON_AFTER: Duration = Duration::from_secs(10);
+
+/// Serves a node's requests to hold clients. Returns if the node's release does not send any.
+pub async fn serve(node: &Node, board: &Arc<Board>) {
+    loop {
+        match subscribe(node, board).await {
+            Ok(()) => {}
+            Err(status) if status.code() == Code::Unimplemented => return,
+            Err(status) => {
+                tracing::debug!(node = node.name, "the stream of holds ended: {}", status.message());
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Serves requests until the subscription must be renewed, because the id of a cluster has become known.
+async fn subscribe(node: &Node, board: &Arc<Board>) -> Result<(), Status> {
+    let clusters = board.primary_names_and_ids();
+    let mut holds = node.watch_holds(clusters.clone()).await?;
+    loop {
+        tokio::select! {
+            biased;
+            hold = holds.message() => {
+                let hold = hold?.ok_or_else(|| Status::unavailable("the node closed it"))?;
+                // The hold must expire even if this node is lost.
+                tokio::spawn(expire(hold.clone(), board.clone()));
+                board.hear(&hold.cluster, hold.recovery, &Told::Holding);
+                tokio::spawn(confirm(hold, node.clone(), board.clone()));
+            }
+            () = sleep(RETRY_INTERVAL) => {
+                if board.primary_names_and_ids() != clusters {
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+/// Confirms the hold once no request is on its way to the primary any more.
+async fn confirm(hold: pb::Hold, node: Node, board: Arc<Board>) {
+    let deadline = Instant::now() + REQUEST_STARTS_WITHIN;
+    while !board.is_drained(&hold.cluster) && Instant::now() < deadline {
+        sleep_until(deadline.min(Instant::now() + DRAIN_POLL_INTERVAL)).await;
+    }
+    if let Err(status) = node.confirm_hold(hold.ticket).await {
+        tracing::warn!(node = node.name, "the hold could not be confirmed: {}", status.message());
+    }
+}
+
+/// Releases the clients if the nodes are lost in the middle of the switchover. The fence keeps this safe.
+async fn expire(hold: pb::Hold, board: Arc<Board>) {
+    sleep(Duration::from_millis(hold.expires_in_ms)).await;
+    board.hear(&hold.cluster, hold.recovery, &Told::HoldExpired);
+    sleep(ABANDON_AFTER).await;
+    board.hear(&hold.cluster, hold.recovery, &Told::SwitchoverAbandoned);
+}

@@ -1,0 +1,55 @@
+//! Turns a node's description of a cluster into the facts by which clients are routed.
+
+use super::facts::{Reading, Replica};
+use crate::proto::v1 as pb;
+
+/// Returns the facts in a node's response.
+pub fn of(cluster: &pb::Cluster) -> Reading {
+    let (primary, others): (Vec<_>, Vec<_>) =
+        cluster.members.iter().partition(|member| member.address == cluster.primary);
+    Reading {
+        index: cluster.log_index,
+        cluster: cluster.cluster.clone(),
+        epoch: cluster.primary_epoch,
+        primary: cluster.primary.parse().ok(),
+        idle: cluster.recovery.is_none(),
+        hears_primary: primary.into_iter().any(answers),
+        replicas: others.iter().filter_map(|member| replica(member, &others)).collect(),
+    }
+}
+
+fn answers(member: &pb::Member) -> bool {
+    member.live.as_ref().is_some_and(|live| live.fresh)
+}
+
+fn lag_s(member: &pb::Member) -> Option<u64> {
+    member.live.as_ref()?.lag_s
+}
+
+fn replicates(member: &pb::Member) -> bool {
+    matches!(member.role(), pb::Role::Replica | pb::Role::Intermediate)
+        && matches!(member.status.as_str(), "ok" | "lag")
+}
+
+/// Judges a member together with its intermediate sources: below a source that has stopped, a replica reports no lag.
+fn replica(member: &pb::Member, non_primaries: &[&pb::Member]) -> Option<Replica> {
+    let mut chain = vec![member];
+    while let Some(source) = non_primaries.iter().find(|one| one.address == chain[chain.len() - 1].source) {
+        if chain.len() > non_primaries.len() {
+            break;
+        }
+        chain.push(source);
+    }
+    let is_loop = chain.len() > non_primaries.len();
+    let connections = member.live.as_ref().and_then(|live| live.connections.zip(live.max_connections));
+    Some(Replica {
+        address: member.address.parse().ok()?,
+        datacenter: member.datacenter.clone(),
+        in_service: member.state() == pb::MemberState::Normal,
+        answers: answers(member),
+        full: connections.is_some_and(|(open, max)| open >= max),
+        replicates: !is_loop && member.downtime.is_none() && chain.iter().all(|one| replicates(one)),
+        in_time: chain.iter().all(|one| one.status == "ok"),
+        lag_s: lag_s(member).and(chain.iter().filter_map(|one| lag_s(one)).max()),
+    })
+}
