@@ -10,6 +10,7 @@ use std::{
 use axum::{
     extract::{Path, Query, State as Extracted},
     http::StatusCode,
+    response::{AppendHeaders, IntoResponse as _, Response},
 };
 
 use super::{Inside, refused::Refused};
@@ -32,6 +33,9 @@ const SEEN_FOR: Duration = Duration::from_millis(200);
 /// A reading is good for as many intervals as it takes to miss two.
 const INTERVALS: u64 = 3;
 
+/// The header with the primary epoch of the cluster. A load balancer ignores a node whose epoch is out of date.
+const EPOCH_HEADER: &str = "quorate-epoch";
+
 /// One line for people and logs; load balancers look at the status.
 type Answer = (StatusCode, String);
 
@@ -39,14 +43,11 @@ type Answer = (StatusCode, String);
 pub async fn primary(
     Extracted(inside): Extracted<Arc<Inside>>,
     Path((cluster, server)): Path<(String, String)>,
-) -> Answer {
+) -> Response {
     if let Some(refused) = inside.without_leader() {
-        return refused;
+        return refused.into_response();
     }
-    look(inside.node.as_ref(), |state| match find(state, &cluster, &server) {
-        Ok((cluster, member)) => is_primary(cluster, member),
-        Err(unknown) => unknown,
-    })
+    look(inside.node.as_ref(), |state| check(state, &cluster, &server, is_primary))
 }
 
 /// `/replica/CLUSTER/HOST:PORT?max_lag=5s`.
@@ -54,7 +55,7 @@ pub async fn replica(
     Extracted(inside): Extracted<Arc<Inside>>,
     Path((cluster, server)): Path<(String, String)>,
     Query(pairs): Query<BTreeMap<String, String>>,
-) -> Result<Answer, Refused> {
+) -> Result<Response, Refused> {
     let max_lag = match (pairs.len(), pairs.get("max_lag")) {
         (0, _) => None,
         (1, Some(text)) => {
@@ -63,17 +64,13 @@ pub async fn replica(
         _ => return Err(Refused::invalid("a replica is asked for by `max_lag` only")),
     };
     if let Some(refused) = inside.without_leader() {
-        return Ok(refused);
+        return Ok(refused.into_response());
     }
     let node = inside.node.as_ref();
-    let id = look(node, |state| find(state, &cluster, &server).map(|(cluster, _)| cluster.id.clone()));
-    let seen = match id {
-        Ok(id) => inside.seen.of(node, &id),
-        Err(unknown) => return Ok(unknown),
-    };
-    Ok(look(node, |state| match find(state, &cluster, &server) {
-        Ok((cluster, member)) => is_replica(state, cluster, member, seen.get(&member.server), max_lag),
-        Err(unknown) => unknown,
+    let id = look(node, |state| state.find_cluster(&cluster).ok().map(|cluster| cluster.id.clone()));
+    let seen = id.map(|id| inside.seen.of(node, &id)).unwrap_or_default();
+    Ok(look(node, |state| {
+        check(state, &cluster, &server, |cluster, member| is_replica(state, cluster, member, &seen, max_lag))
     }))
 }
 
@@ -93,12 +90,26 @@ fn no(text: impl Into<String>) -> Answer {
     (StatusCode::SERVICE_UNAVAILABLE, text.into() + "\n")
 }
 
-fn find<'a>(state: &'a State, cluster: &str, server: &str) -> Result<(&'a Cluster, &'a Member), Answer> {
+/// Finds the server and judges it. The response has the epoch header if the cluster is known.
+fn check(
+    state: &State,
+    name: &str,
+    server: &str,
+    judge: impl FnOnce(&Cluster, &Member) -> Answer,
+) -> Response {
     let unknown = |text: String| (StatusCode::NOT_FOUND, text + "\n");
-    let found = state.find_cluster(cluster).map_err(|refusal| unknown(refusal.to_string()))?;
-    let address: Address = server.parse().map_err(|error| unknown(format!("{error}")))?;
-    let member = found.members.values().find(|member| member.address == address);
-    member.map(|member| (found, member)).ok_or_else(|| unknown(format!("{cluster} has no server {address}")))
+    let cluster = match state.find_cluster(name) {
+        Ok(cluster) => cluster,
+        Err(refusal) => return unknown(refusal.to_string()).into_response(),
+    };
+    let answer = match server.parse::<Address>() {
+        Ok(address) => match cluster.members.values().find(|member| member.address == address) {
+            Some(member) => judge(cluster, member),
+            None => unknown(format!("{name} has no server {address}")),
+        },
+        Err(error) => unknown(error.to_string()),
+    };
+    (AppendHeaders([(EPOCH_HEADER, cluster.epoch)]), answer).into_response()
 }
 
 fn is_primary(cluster: &Cluster, member: &Member) -> Answer {
@@ -114,22 +125,37 @@ fn is_replica(
     state: &State,
     cluster: &Cluster,
     member: &Member,
-    seen: Option<&Seen>,
+    servers: &BTreeMap<ServerId, Seen>,
     max_lag: Option<u64>,
 ) -> Answer {
-    let Some(seen) = seen else { return no("not seen yet") };
+    let Some(seen) = servers.get(&member.server) else { return no("not seen yet") };
     let age_max_ms = state.policy_of(&cluster.id).replica_probe_interval_ms.saturating_mul(INTERVALS);
-    match (&seen.replicates, seen.lag_s) {
+    let answers = |seen: &Seen| {
+        seen.answers && seen.age_ms.saturating_add(seen.at.elapsed().as_millis() as u64) <= age_max_ms
+    };
+    // Below a source that has stopped or lags, a replica reports no lag of its own.
+    let source_of = |member: &Member| {
+        let source = member.source.as_ref().filter(|source| cluster.primary.as_ref() != Some(*source))?;
+        cluster.members.get(source)
+    };
+    let sources =
+        std::iter::successors(source_of(member), |member| source_of(member)).take(cluster.members.len());
+    let sources: Vec<(&Member, Option<&Seen>)> =
+        sources.map(|source| (source, servers.get(&source.server))).collect();
+    let stopped = sources.iter().find(|(_, seen)| !seen.is_some_and(|seen| answers(seen) && seen.replicates));
+    let lag_s =
+        seen.lag_s.map(|own| sources.iter().filter_map(|(_, seen)| (*seen)?.lag_s).fold(own, u64::max));
+    match (stopped, lag_s) {
         _ if cluster.primary.as_ref() == Some(&member.server) => no("the primary"),
         _ if member.state != MemberState::Normal => no("set aside; `quorate topology` says why"),
         _ if state.downtimes.contains_key(&member.server) => no("in downtime"),
-        _ if !seen.answers || seen.at.elapsed().as_millis() as u64 + seen.age_ms > age_max_ms => {
-            no("does not answer")
-        }
-        (false, _) => no("does not replicate"),
-        (true, None) => no("does not say how far behind it is"),
-        (true, Some(lag)) if max_lag.is_some_and(|most| lag > most) => no(format!("{lag} s behind")),
-        (true, Some(lag)) => yes(format!("a replica, {lag} s behind")),
+        _ if !answers(seen) => no("does not answer"),
+        _ if !seen.replicates => no("does not replicate"),
+        _ if seen.full => no("all of its max_connections are in use"),
+        (Some((source, _)), _) => no(format!("its source {} does not replicate", source.address)),
+        (None, None) => no("does not say how far behind it is"),
+        (None, Some(lag)) if max_lag.is_some_and(|most| lag > most) => no(format!("{lag} s behind")),
+        (None, Some(lag)) => yes(format!("a replica, {lag} s behind")),
     }
 }
 
@@ -151,6 +177,7 @@ struct Seen {
     age_ms: u64,
     answers: bool,
     replicates: bool,
+    full: bool,
     lag_s: Option<u64>,
 }
 
@@ -188,6 +215,7 @@ fn seen(cluster: &Cluster, member: &Member, live: &LiveServer) -> Seen {
         age_ms,
         answers: live.last_attempt.as_ref().is_none_or(|(end, _)| *end == AttemptEnd::Answered),
         replicates: channel.is_some_and(|c| c.receiver == Receiver::Running && c.applier_running),
+        full: facts.and_then(|facts| facts.connections).is_some_and(|(open, max)| open >= max),
         lag_s: channel.and_then(|c| c.lag_s),
     }
 }

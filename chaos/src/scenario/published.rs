@@ -12,22 +12,80 @@ use crate::{
     wait,
 };
 use anyhow::{Context, Result, bail};
+use rustix::process::Signal;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::AbortHandle;
 
 /// What is played here.
-pub const ALL: &[Scenario] = &[Scenario::new(
-    "haproxy-follows",
-    "Applications behind HAProxy, with the sample configuration, write on after the primary changed",
-    |stage| Box::pin(haproxy_follows(stage)),
-)
-.varying(&["kill", "freeze", "switchover"])
-.with_two_writers()
-.with_http()];
+pub const ALL: &[Scenario] = &[
+    Scenario::new(
+        "haproxy-follows",
+        "Applications behind HAProxy, with the sample configuration, write on after the primary changed",
+        |stage| Box::pin(haproxy_follows(stage)),
+    )
+    .varying(&["kill", "freeze", "switchover"])
+    .with_two_writers()
+    .with_http(),
+    Scenario::new(
+        "haproxy-without-nodes",
+        "Applications behind HAProxy notice nothing when one node freezes, and then all nodes are stopped",
+        |stage| Box::pin(haproxy_without_nodes(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .with_http(),
+];
 
-/// An application that nobody tells anything, and that waits for ever: HAProxy must cut off what talks to the old primary.
-async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
+/// How long applications are watched after each fault. HAProxy's checks give up on the nodes well within it.
+const WATCH_FOR: Duration = Duration::from_secs(3);
+
+async fn haproxy_without_nodes(stage: &mut Stage<'_>) -> Result<()> {
+    let (haproxy, behind) = start_writing(stage).await?;
+    reads_go_to_replicas(stage, &haproxy).await?;
+    let leader = stage.group.leader().await?;
+    let follower = stage.group.node(leader % 3 + 1);
+    follower.signal(Signal::STOP)?;
+    expect_service(stage, &haproxy, &behind, "one node was frozen").await?;
+    stage.group.kill_all().await?;
+    expect_service(stage, &haproxy, &behind, "all nodes were stopped").await?;
+    for node in &stage.group.nodes {
+        node.launch(stage.run_dir)?;
+    }
+    stage.group.wait_ready().await?;
+    stage.group.wait_settled(&stage.primary().address(), stage.topology.servers.len()).await?;
+    expect_no_errors(stage, &behind, "the nodes started again");
+    Ok(())
+}
+
+/// Checks that the open connection keeps writing, and that new connections reach the primary and the replicas.
+async fn expect_service(
+    stage: &mut Stage<'_>,
+    haproxy: &Haproxy,
+    behind: &Behind,
+    fault: &str,
+) -> Result<()> {
+    let until = Instant::now() + WATCH_FOR;
+    wait::until(&format!("writes through HAProxy after {fault}"), Duration::from_secs(30), async || {
+        behind.acks().last().filter(|ack| ack.at > until).map(drop)
+    })
+    .await?;
+    let reached = application(stage, haproxy.writes).value("SELECT @@server_id").await?;
+    if reached != Some(stage.primary().server_id().to_string()) {
+        stage.record.violations.push(format!("a writer reached server {reached:?} after {fault}"));
+    }
+    expect_no_errors(stage, behind, fault);
+    reads_go_to_replicas(stage, haproxy).await
+}
+
+fn expect_no_errors(stage: &mut Stage<'_>, behind: &Behind, fault: &str) {
+    let errors = std::mem::take(&mut lock(&behind.seen).1);
+    if errors > 0 {
+        stage.record.violations.push(format!("{errors} writes through HAProxy failed after {fault}"));
+    }
+}
+
+/// Starts HAProxy and an application behind it, and waits until the application writes.
+async fn start_writing(stage: &Stage<'_>) -> Result<(Haproxy, Behind)> {
     stage
         .primary()
         .admin(&["CREATE TABLE app.behind (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)"])
@@ -38,6 +96,14 @@ async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
         (behind.acks().len() >= 100).then_some(())
     })
     .await?;
+    // The application started before HAProxy was ready.
+    lock(&behind.seen).1 = 0;
+    Ok((haproxy, behind))
+}
+
+/// An application that nobody tells anything, and that waits for ever: HAProxy must cut off what talks to the old primary.
+async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
+    let (haproxy, behind) = start_writing(stage).await?;
     match stage.record.variant.as_str() {
         "freeze" => of_primaries::freeze(stage).await?,
         "switchover" => {
@@ -121,6 +187,7 @@ impl Haproxy {
             .replace("127.0.0.1:3306", &format!("127.0.0.1:{writes}"))
             .replace("127.0.0.1:3307", &format!("127.0.0.1:{reads}"))
             .replace("127.0.0.1:7300", &format!("127.0.0.1:{checks}"))
+            .replace("127.0.0.1:7299", &format!("127.0.0.1:{}", stage.net.port(7299)?))
             .replace("port 7300", &format!("port {checks}"));
         // The sample has three of each; its cluster is called `orders`.
         for (name, server) in (1..=3).map(|n| format!("db{n}.example:3306")).zip(&stage.topology.servers) {
