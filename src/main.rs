@@ -75,12 +75,17 @@ async fn serve(file: &Path, observe_only: bool, color: Color) -> Result<(), CliE
     ended.map_err(|error| CliError::local(chain(&error)))
 }
 
-async fn proxy(args: ProxyArgs, nodes: &Connect, color: Color) -> Result<(), CliError> {
+async fn proxy(args: ProxyArgs, connect: &Connect, color: Color) -> Result<(), CliError> {
     let ProxyArgs { listen, config, hold, held_max, threads, http } = args;
     let journal = journal()?;
     start_log(journal.clone(), color);
     let options = proxy::Options { listen, config, hold: hold.0, held_max, threads, http };
-    let ended = proxy::run(options, || cli::ways(nodes).map_err(|error| anyhow::anyhow!(error.text))).await;
+    let nodes = || {
+        let text = |error: CliError| anyhow::anyhow!(error.text);
+        let (ways, login) = (cli::ways(connect).map_err(text)?, cli::login(connect).map_err(text)?);
+        Ok(proxy::Nodes { ways, login, timeout: connect.timeout.0 })
+    };
+    let ended = proxy::run_with(options, nodes).await;
     journal.finish();
     ended.map_err(|error| CliError::local(chain(&error)))
 }
