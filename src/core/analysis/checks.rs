@@ -2,6 +2,7 @@
 //! those findings that have a code (`analysis::members::access`), and a discovery refuses what lacks a grant.
 
 pub mod grants;
+mod limits;
 mod replication;
 mod restarts;
 mod settings;
@@ -160,4 +161,10 @@ pub fn unconfirmed(server: &Server<'_>, lost: impl Fn(&ServerFacts) -> Option<St
 /// All that is found on a server.
 pub fn of_server(server: &Server<'_>) -> Vec<Finding> {
     Check::ALL.into_iter().flat_map(|check| check.look(server)).collect()
+}
+
+/// Returns the limits of a failover that apply to a server. `check` shows them as warnings, which do not change its exit code.
+pub fn limits(server: &Server<'_>) -> Vec<Finding> {
+    let found = limits::stalled_commits(server).into_iter().chain(limits::stalled_acker(server));
+    found.map(|(what, mend)| Finding { check: Check::Durability, what, mend }).collect()
 }

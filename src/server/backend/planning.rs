@@ -82,6 +82,7 @@ impl NodeBackend {
         if let crate::core::structure::Durability::Unprotected { why } = &cluster.durability {
             warnings.push(format!("unprotected: {why}"));
         }
+        warnings.extend(conditional_protection(&cluster));
         warnings.extend(decision.as_ref().ok().and_then(|d| d.unprotected.clone()));
         warnings.extend(checking::in_the_way(&problems));
         let (candidate, considered, lost) = match decision {
@@ -268,6 +269,20 @@ fn as_of(primary: &ServerFacts, facts: &mut ServerFacts) {
     };
     cut(&mut facts.executed);
     facts.channels.iter_mut().for_each(|channel| cut(&mut channel.received));
+}
+
+/// Returns a warning if semi-sync protects the cluster only as long as its primary does not restart writable.
+fn conditional_protection(cluster: &Cluster) -> Option<String> {
+    let primary =
+        cluster.may_start_writable().find(|member| cluster.primary.as_ref() == Some(&member.server))?;
+    (!cluster.durability.ackers().is_empty()).then(|| {
+        format!(
+            "conditionally protected: {} is not known to start read-only. If it restarts writable during the failover, it may \
+             acknowledge writes that are then lost. `quorate check {}` shows the fix",
+            primary.address,
+            cluster.name()
+        )
+    })
 }
 
 #[cfg(test)]

@@ -1,0 +1,150 @@
+//! The limits of a failover that the servers impose and that apply to this cluster. They are warnings: nothing is misconfigured, but
+//! an operator should know of them before a failure.
+
+use crate::{
+    core::analysis::{checks::Found, members::server::Server},
+    model::server::Flavor,
+};
+
+/// Finds the limits of detecting stalled commits on the primary, and of failing over because of them.
+pub(super) fn stalled_commits(server: &Server<'_>) -> Found {
+    let Some(facts) = server.facts.filter(|_| server.is_primary) else { return Vec::new() };
+    let (cluster, policy) = (server.cluster, server.policy);
+    let name = cluster.name();
+    let mut found = Vec::new();
+    let undetected = "stalled commits are only detected when an application commits";
+    if policy.write_probe_interval_ms == 0 {
+        let fix = format!("quorate policy set --cluster {name} write_probe_interval_ms=1000");
+        found.push((format!("probe writes are switched off, so {undetected}"), fix));
+    } else if facts.binlog_format.as_deref().is_some_and(|format| format.eq_ignore_ascii_case("STATEMENT")) {
+        let what = format!("binlog_format=STATEMENT rules out probe writes, so {undetected}");
+        found.push((what, "in my.cnf: binlog_format=ROW".to_owned()));
+    }
+    let is_async = cluster.durability.ackers().is_empty();
+    if cluster.flavor == Flavor::MariaDb && is_async && policy.failover_stalled_commits_ms > 0 {
+        let fix = format!("quorate semi-sync on {name}");
+        let what = "MariaDB cannot keep clients out while its disk hangs. If the disk recovers after a failover, a client that \
+                    reconnected directly may see a write succeed on the old primary";
+        found.push((what.to_owned(), format!("{fix}; or connect through `quorate proxy`")));
+        if !policy.allow_known_loss {
+            let what = "MariaDB gives GTIDs to commits that a full disk then fails. They count as lost, so \
+                        allow_known_loss=false refuses the failover from a primary with a full disk";
+            found.push((what.to_owned(), fix));
+        }
+    }
+    found
+}
+
+/// Finds an acker whose IO thread may be impossible to stop. A failover cannot tell what it has acknowledged.
+pub(super) fn stalled_acker(server: &Server<'_>) -> Found {
+    let is_acker = server.cluster.durability.ackers().contains(&server.member.server);
+    if !is_acker || !server.source_answers || server.receiver_silent_ms.is_none() {
+        return Vec::new();
+    }
+    let what = "it is a semi-sync replica and receives nothing. If its relay log disk is full, its IO thread cannot be \
+                stopped, and a failover that depends on it is refused";
+    vec![(what.to_owned(), "free space on its relay log disk".to_owned())]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeMap, sync::Arc};
+
+    use crate::{
+        core::{
+            analysis::{
+                checks,
+                members::server::Server,
+                observation::{AttemptEnd, Observation},
+                problem::View,
+                receiver::ReceiverIdle,
+            },
+            samples::{self, id},
+            structure::{Cluster, Durability},
+        },
+        model::{
+            policy::Policy,
+            server::{Flavor, ServerId},
+        },
+    };
+
+    const NOW_MS: u64 = 100_000;
+
+    struct Case {
+        cluster: Cluster,
+        policy: Policy,
+        observations: BTreeMap<ServerId, Observation>,
+    }
+
+    impl Case {
+        fn semi_sync(&mut self) {
+            self.cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![id(2)] };
+        }
+
+        fn stall_replica(&mut self) {
+            self.observations.get_mut(&id(2)).unwrap().receiver_idle =
+                Some(ReceiverIdle { since_ms: NOW_MS - 9_000, missing_since_ms: Some(NOW_MS - 9_000) });
+        }
+    }
+
+    /// Asserts that the warnings about a primary and its replica begin with the expected texts.
+    #[track_caller]
+    fn assert_warns(flavor: Flavor, change: fn(&mut Case), expected: &[&str]) {
+        let observe = |n| Observation {
+            facts: Some(Arc::new(samples::facts(flavor, n))),
+            answered_ms: Some(NOW_MS),
+            last_attempt: Some((NOW_MS, AttemptEnd::Answered)),
+            ..Observation::default()
+        };
+        let observations = [1, 2].map(|n| (id(n), observe(n))).into();
+        let mut case = Case { cluster: samples::cluster(flavor, 2), policy: Policy::default(), observations };
+        change(&mut case);
+        let view = View {
+            cluster: &case.cluster,
+            observations: &case.observations,
+            policy: &case.policy,
+            downtimes: &BTreeMap::new(),
+            orders: &BTreeMap::new(),
+            now_ms: NOW_MS,
+            urgent_round_done_ms: None,
+            recoveries_running: false,
+            moving: &Default::default(),
+        };
+        let members = case.cluster.members.values();
+        let found: Vec<_> = members.flat_map(|m| checks::limits(&Server::of(&view, None, m))).collect();
+        assert_eq!(found.len(), expected.len(), "{found:?}");
+        for (finding, start) in found.iter().zip(expected) {
+            assert!(finding.what.starts_with(start), "{finding}");
+        }
+    }
+
+    #[test]
+    fn a_primary_without_probe_writes_gets_a_warning() {
+        assert_warns(Flavor::MySql, |_| {}, &[]);
+        assert_warns(Flavor::MySql, |case| case.policy.write_probe_interval_ms = 0, &["probe writes are"]);
+        let by_statement = |case: &mut Case| {
+            let facts = case.observations.get_mut(&id(1)).unwrap().facts.as_mut().unwrap();
+            Arc::make_mut(facts).binlog_format = Some("STATEMENT".into());
+        };
+        assert_warns(Flavor::MySql, by_statement, &["binlog_format=STATEMENT"]);
+    }
+
+    #[test]
+    fn only_asynchronous_mariadb_is_warned_about_the_failover_after_a_stall() {
+        let (reconnects, gtids) = ("MariaDB cannot keep clients out", "MariaDB gives GTIDs");
+        assert_warns(Flavor::MariaDb, |_| {}, &[reconnects]);
+        assert_warns(Flavor::MariaDb, |case| case.policy.allow_known_loss = false, &[reconnects, gtids]);
+        assert_warns(Flavor::MariaDb, |case| case.policy.failover_stalled_commits_ms = 0, &[]);
+        assert_warns(Flavor::MariaDb, Case::semi_sync, &[]);
+    }
+
+    #[test]
+    fn a_stalled_replica_gets_a_warning_only_if_it_acknowledges() {
+        assert_warns(Flavor::MySql, Case::stall_replica, &[]);
+        let stalled_acker = |case: &mut Case| {
+            case.semi_sync();
+            case.stall_replica();
+        };
+        assert_warns(Flavor::MySql, stalled_acker, &["it is a semi-sync replica"]);
+    }
+}
