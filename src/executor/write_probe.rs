@@ -36,7 +36,8 @@ const WAIT_TIMEOUT_S: u64 = 60;
 /// the row before and after the change, so every probe write needs a new page.
 const PADDING: usize = 1_950;
 
-const CREATE: &str = "CREATE DATABASE IF NOT EXISTS quorate; CREATE TABLE IF NOT EXISTS quorate.write_probe \
+/// Creates the table. It normally comes with the ownership marker, because later DDL would stop a replica that a backup has locked.
+pub(super) const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS quorate.write_probe \
     (id TINYINT NOT NULL PRIMARY KEY, at DATETIME(6) NOT NULL, padding VARBINARY(2000) NOT NULL) ENGINE=InnoDB";
 
 /// Unknown database, and unknown table.
@@ -134,7 +135,8 @@ impl WriteProbe<'_> {
         );
         match self.send(session, &allowed, &insert).await {
             Err(error) if error.code().is_some_and(|code| NO_TABLE.contains(&code)) => {
-                self.send(session, &allowed, CREATE).await
+                let create = format!("CREATE DATABASE IF NOT EXISTS quorate; {CREATE_TABLE}");
+                self.send(session, &allowed, &create).await
             }
             other => other,
         }

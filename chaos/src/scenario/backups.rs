@@ -132,6 +132,12 @@ fn holds_writes(stage: &Stage<'_>) -> bool {
 /// The session of a backup that holds its lock.
 async fn lock(stage: &mut Stage<'_>, server: &Server) -> Result<Db> {
     let mut db = server.root(PATIENT);
+    // The group creates its tables just after the discovery. That DDL would stop the applier of a server under a backup's lock.
+    let marker = "SELECT COUNT(*)>0 FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' AND TABLE_NAME LIKE 'in_care_of_%'";
+    wait::every(Duration::from_millis(50), "the ownership marker", PATIENT, async || {
+        (db.value(marker).await.ok()?.as_deref() == Some("1")).then_some(())
+    })
+    .await?;
     for statement in statements(stage).0 {
         db.exec(statement).await.with_context(|| format!("{statement} on {server}"))?;
     }

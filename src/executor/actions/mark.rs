@@ -3,7 +3,10 @@
 use super::verify;
 use crate::{
     core::step::StepEnd,
-    executor::batch::{Run, done},
+    executor::{
+        batch::{Run, done},
+        write_probe,
+    },
     model::{
         claim::Claim,
         facts::{Channel, Receiver, ServerFacts},
@@ -45,6 +48,7 @@ async fn is_replica(run: &mut Run<'_>, facts: &ServerFacts) -> Result<bool, Step
 fn statements(group: &str, claim: Option<&Claim>, instead_of: &[Claim]) -> Result<Vec<String>, String> {
     // The table of the proof by a write comes with the schema: made in the midst of a failover it would wait for a backup's lock.
     let mut statements: Vec<String> = verify::CREATE.map(str::to_owned).into();
+    statements.push(write_probe::CREATE_TABLE.to_owned());
     if let Some(claim) = claim {
         let table =
             claim.table().ok_or_else(|| format!("no table can be called after cluster {}", claim.cluster))?;

@@ -146,7 +146,8 @@ fn isolation(events: &[Event]) -> Option<Grant> {
 
 /// Whether every changing part of it makes the schema `quorate`, makes or drops a mark there, or ends a session of Quorate's own.
 pub fn is_care(sql: &str) -> bool {
-    const MARKING: [&str; 5] = [
+    const MARKING: [&str; 6] = [
+        "CREATE TABLE IF NOT EXISTS QUORATE.WRITE_PROBE ",
         "DROP VIEW IF EXISTS QUORATE.`MARK_",
         "CREATE DATABASE IF NOT EXISTS QUORATE",
         "CREATE TABLE IF NOT EXISTS QUORATE.VERIFIED_WRITE",
