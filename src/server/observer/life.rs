@@ -3,8 +3,11 @@
 //!
 //! A machine that lost power may have lost received transactions that it had acknowledged. Whatever that was, the primary
 //! had executed it before; so the *goal* is the primary's set as of a reading that began after the new life was seen.
-//! Whoever passes it holds all of that again (P6, `core::plan::marks`). A life is known by the date of its start, which two
-//! starts within seconds share: nothing is measured before no other can bear it any more.
+//! A server that passes the goal holds all of that again (P6, `core::plan::marks`).
+//!
+//! A run is identified by its start time, which two starts within a few seconds share. Until the server has been up for
+//! [`DATED_FROM_S`], only an unbroken probe connection proves that it has not restarted. Evidence from that period is kept while
+//! the connection lasts, and counts once the start time is unambiguous, even if the primary has died by then.
 
 #[cfg(test)]
 mod tests;
@@ -40,12 +43,15 @@ impl Part {
 pub struct Life {
     /// Its start, as its facts date it, Unix seconds.
     started_at_s: u64,
-    /// When this node first read it in this life, after its date had become its own ([`DATED_FROM_S`]), monotonic
-    /// milliseconds.
-    dated_ms: Option<u64>,
-    /// What it must be seen to hold: the primary's set, by a reading that began after `dated_ms`.
+    /// The uptime at the last reading, seconds.
+    uptime_s: Option<u64>,
+    /// Whether the server has been up for so long that no later start can have the same start time.
+    is_dated: bool,
+    /// The first reading since which the server is known not to have restarted, monotonic milliseconds.
+    known_since_ms: Option<u64>,
+    /// What it must be seen to hold: the primary's set, by a reading that began after `known_since_ms`.
     goal: Option<GtidSet>,
-    caught_up: bool,
+    has_passed_goal: bool,
 }
 
 impl Life {
@@ -53,18 +59,33 @@ impl Life {
     pub fn read(life: &mut Option<Self>, facts: &ServerFacts, part: Part, at_ms: u64) {
         let Some(started_at_s) = facts.started_at_s else { return *life = None };
         let same = life.take().filter(|life| is_same_start(life.started_at_s, started_at_s));
-        let mut read = same.unwrap_or(Self { started_at_s, dated_ms: None, goal: None, caught_up: false });
-        if facts.uptime_s.is_some_and(|up| up >= DATED_FROM_S) {
-            read.dated_ms.get_or_insert(at_ms);
+        let mut read = same.unwrap_or(Self {
+            started_at_s,
+            uptime_s: None,
+            is_dated: false,
+            known_since_ms: None,
+            goal: None,
+            has_passed_goal: false,
+        });
+        if facts.uptime_s < read.uptime_s {
+            read.interrupt();
         }
-        let passed = || read.goal.as_ref().is_some_and(|goal| facts.in_hand().contains(goal));
-        read.caught_up = read.caught_up
-            || match part {
-                Part::Primary => read.dated_ms.is_some(),
-                Part::Receives => passed(),
-                Part::Other => false,
-            };
+        read.uptime_s = facts.uptime_s;
+        read.is_dated |= facts.uptime_s.is_some_and(|up| up >= DATED_FROM_S);
+        read.known_since_ms.get_or_insert(at_ms);
+        read.has_passed_goal |= match part {
+            Part::Primary => read.is_dated,
+            Part::Receives => read.goal.as_ref().is_some_and(|goal| facts.in_hand().contains(goal)),
+            Part::Other => false,
+        };
         *life = Some(read);
+    }
+
+    /// Handles a probe that failed or used a new connection. A server that has only just started may have restarted unnoticed.
+    pub fn interrupt(&mut self) {
+        if !self.is_dated {
+            (self.known_since_ms, self.goal, self.has_passed_goal) = (None, None, false);
+        }
     }
 
     /// Takes in what the primary had executed, by a reading that began at `began_ms`. A goal stays until it is passed, so that
@@ -72,7 +93,7 @@ impl Life {
     /// goal: then it is worth a look at once.
     pub fn measure(&mut self, executed: &GtidSet, began_ms: u64) -> bool {
         let stands = self.goal.as_ref().is_some_and(|goal| executed.contains(goal));
-        if self.caught_up || stands || self.dated_ms.is_none_or(|dated| began_ms < dated) {
+        if self.has_passed_goal || stands || self.known_since_ms.is_none_or(|since| began_ms < since) {
             return false;
         }
         self.goal = Some(executed.position());
@@ -84,8 +105,13 @@ impl Life {
         self.goal = None;
     }
 
+    /// Returns whether the server was seen to hold all that the primary had executed.
+    pub fn has_passed_goal(&self) -> bool {
+        self.has_passed_goal
+    }
+
     /// The start since which it was seen caught up, Unix seconds.
     pub fn caught_up_since(&self) -> Option<u64> {
-        self.caught_up.then_some(self.started_at_s)
+        (self.has_passed_goal && self.is_dated).then_some(self.started_at_s)
     }
 }

@@ -227,9 +227,9 @@ impl Watch {
 
     /// Takes in what an answer that ended at `at_ms` says of its present life.
     pub fn live(&mut self, facts: &ServerFacts, part: Part, at_ms: u64) {
-        let before = self.life.as_ref().and_then(Life::caught_up_since);
+        let had_passed = self.life.as_ref().is_some_and(Life::has_passed_goal);
         Life::read(&mut self.life, facts, part, at_ms);
-        if before.is_none() && self.life.as_ref().and_then(Life::caught_up_since).is_some() {
+        if !had_passed && self.life.as_ref().is_some_and(Life::has_passed_goal) {
             // It holds all that it can have acknowledged: what it held beyond that, in an earlier life, nobody was promised.
             self.high_water = Some(facts.in_hand());
         }

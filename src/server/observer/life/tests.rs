@@ -72,6 +72,23 @@ fn a_start_that_bears_the_same_date_is_not_taken_for_the_one_that_was_caught_up(
 }
 
 #[test]
+fn a_replica_that_caught_up_just_after_its_start_counts_unless_its_connection_broke() {
+    let up = |uptime_s| ServerFacts { uptime_s: Some(uptime_s), ..replica(100, 10) };
+    for (is_interrupted, expected) in [(false, Some(100)), (true, None)] {
+        let mut told = Told::default();
+        told.read(&up(1), 1_000);
+        told.measure(10, 1_100);
+        assert_eq!(told.read(&up(1), 1_200), None, "its start time is still ambiguous");
+        if is_interrupted {
+            told.0.as_mut().unwrap().interrupt();
+        }
+        // The primary has died, so nothing more can be measured and the receiver no longer runs.
+        Life::read(&mut told.0, &up(5), Part::Other, 5_000);
+        assert_eq!(told.0.unwrap().caught_up_since(), expected);
+    }
+}
+
+#[test]
 fn who_follows_another_proves_nothing_and_the_primary_is_the_measure() {
     for (part, caught_up) in [(Part::Other, None), (Part::Receives, Some(100)), (Part::Primary, Some(100))] {
         let mut life = None;
