@@ -186,7 +186,15 @@ impl Observer {
             Outcome::Answered { commits, .. } => commits.take(),
             _ => None,
         };
+        // An answer over a new connection neither continues the earlier answers nor vouches for the later ones.
+        let is_unbroken = !event.fresh && matches!(event.outcome, Outcome::Answered { .. });
+        let interrupt = |this: &mut Self| {
+            let scene = this.scenes.get_mut(&id).filter(|_| !is_unbroken);
+            scene.into_iter().for_each(|scene| scene.interrupt_life(&server));
+        };
+        interrupt(self);
         self.take_in(&id, &server, (began_ms, at_ms), outcome(event.outcome, event.fresh), commits.as_ref());
+        interrupt(self);
         let Some(scene) = self.scenes.get(&id) else { return };
         self.tell_answered(scene, &server);
         match scene.primary.as_ref() == Some(&server) {
@@ -254,7 +262,7 @@ impl Observer {
             channel.map(|channel| channel.receiver)
         });
         if let (Some((_, AttemptEnd::Answered)), Some(facts)) = (&seen.last_attempt, facts) {
-            watched.watch.asked_ms = Some(began_ms);
+            (watched.watch.asked_ms, seen.asked_ms) = (Some(began_ms), Some(began_ms));
             if scene.primary.as_ref() == Some(server) && events::needs_inventory(&facts) {
                 watched.probe.inventory_without_inspection();
             }

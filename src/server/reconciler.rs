@@ -24,6 +24,8 @@ use crate::{
 const GROUP_INTERVAL_MS: u64 = 500;
 /// The same until the feature level is raised, which a new group waits for.
 const STARTUP_INTERVAL_MS: u64 = 100;
+/// How long a pass is put off while the observer has not followed the log yet.
+const OBSERVER_INTERVAL_MS: u64 = 10;
 
 /// A cluster, or `None` for the group.
 type Scope = Option<ClusterId>;
@@ -122,8 +124,12 @@ impl Reconciler {
         let seen = self.worker.observer.look(id.clone()).await.unwrap_or_default();
         let (node, now_ms) = (tools.node_id(), tools.now_ms());
         let pass = tools.read(|state| {
+            let cluster = state.clusters.get(&id)?;
+            if seen.is_behind(state, cluster) {
+                return Some((Vec::new(), OBSERVER_INTERVAL_MS));
+            }
             let view = ClusterView {
-                cluster: state.clusters.get(&id)?,
+                cluster,
                 observations: &seen.observations,
                 watermarks: &seen.sets.marks,
                 moving: &seen.moving,

@@ -51,6 +51,8 @@ pub struct Observation {
     pub watched_since_ms: Option<u64>,
     /// When the last answer came.
     pub answered_ms: Option<u64>,
+    /// When the probe that got this answer began. The facts may be as old as that.
+    pub asked_ms: Option<u64>,
     /// The facts of that answer; shared with whoever was shown them.
     pub facts: Option<Arc<ServerFacts>>,
     /// When the last finished attempt ended, and how.

@@ -74,9 +74,15 @@ impl ClusterView<'_> {
             .filter(|(_, seen)| matches!(seen.last_attempt, Some((_, AttemptEnd::Answered))))
     }
 
+    /// Returns whether a server's last answer shows the result of the last recovery or operation. A slow probe that began before
+    /// that ended may not.
+    fn is_current(&self, seen: &Observation) -> bool {
+        seen.asked_ms.or(seen.answered_ms) >= Some(self.changed_ms)
+    }
+
     /// Returns whether every server that answers has been read since the last recovery or operation. Dead ones are not waited for.
     pub(super) fn is_settled(&self) -> bool {
-        let has_answered = |(_, seen): (_, &Observation)| seen.answered_ms >= Some(self.changed_ms);
+        let has_answered = |(_, seen): (_, &Observation)| self.is_current(seen);
         !self.is_settling || self.now_ms >= self.changed_ms + REPROBE_MS && self.answered().all(has_answered)
     }
 
@@ -126,8 +132,10 @@ pub(super) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub fn new(state: &'a State, view: &'a ClusterView<'a>, history: &'a History) -> Self {
-        let is_fresh = |at_ms: u64| at_ms >= view.changed_ms && view.now_ms.saturating_sub(at_ms) <= FRESH_MS;
-        let fresh = view.answered().filter(|(_, seen)| seen.answered_ms.is_some_and(is_fresh));
+        let is_recent = |at_ms: u64| view.now_ms.saturating_sub(at_ms) <= FRESH_MS;
+        let fresh = view
+            .answered()
+            .filter(|(_, seen)| view.is_current(seen) && seen.answered_ms.is_some_and(is_recent));
         Self {
             state,
             cluster: view.cluster,
@@ -163,14 +171,10 @@ impl<'a> Context<'a> {
                     | Chore::Unpair { .. }
             )
         };
-        let open = || self.state.open_operations(&self.cluster.id);
-        // The observer learns a moment after the log that an operation has ended.
-        let has_ended =
-            |server: &ServerId| open().all(|operation| operation.holds().all(|held| held != server));
+        let open = self.state.open_operations(&self.cluster.id);
         let is_comparable = self.state.feature_level >= DESIRED_STATE_LEVEL
             && self.view.is_settled()
-            && !self.view.moving.iter().any(has_ended)
-            && !open().flat_map(|operation| operation.stages.iter().flatten()).any(changes_settings);
+            && !open.flat_map(|operation| operation.stages.iter().flatten()).any(changes_settings);
         is_comparable.then_some(&self.cluster.desired)
     }
 

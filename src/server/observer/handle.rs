@@ -15,6 +15,8 @@ use crate::{
     core::{
         analysis::{Verdict, ailing::Ailing, observation::Observation, problem::Problem},
         plan::choose::Sets,
+        replicated::State,
+        structure::Cluster,
     },
     model::{
         facts::ServerFacts,
@@ -102,10 +104,26 @@ pub struct Seen {
     pub shape_since_ms: u64,
     /// Some of it is from before that.
     pub settles: bool,
+    /// The primary epoch that the observer has followed the log up to.
+    pub epoch: u64,
+    /// Whether a recovery was running, as far as the observer has followed the log.
+    pub is_recovering: bool,
     /// Members that an operation is moving or tending.
     pub moving: BTreeSet<ServerId>,
     /// High-water marks and the primary's last set, for a decision.
     pub sets: Sets,
+}
+
+impl Seen {
+    /// Returns whether a recovery or an operation has ended in the log that the observer had not noticed yet. `shape_since_ms` is
+    /// then too early, and facts from before that end would pass for current.
+    pub fn is_behind(&self, state: &State, cluster: &Cluster) -> bool {
+        let is_held =
+            |server| state.open_operations(&cluster.id).any(|open| open.holds().any(|held| held == server));
+        self.epoch != cluster.epoch
+            || self.is_recovering && cluster.slot.is_none()
+            || !self.moving.iter().all(is_held)
+    }
 }
 
 /// What the observer tells the rest of the node.
@@ -235,5 +253,22 @@ impl ObserverHandle {
     /// Asks for a full inventory soon.
     pub async fn inventory(&self, servers: Vec<ServerId>) {
         let _ = self.inputs.send(Input::Inventory(servers)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{core::samples, model::server::Flavor};
+
+    #[test]
+    fn a_view_is_behind_until_the_observer_has_noticed_the_end_of_a_change() {
+        let cluster = samples::cluster(Flavor::MySql, 2);
+        let current = Seen { epoch: cluster.epoch, ..Seen::default() };
+        let is_behind = |seen: Seen| seen.is_behind(&State::default(), &cluster);
+        assert!(is_behind(Seen { epoch: cluster.epoch - 1, ..current.clone() }));
+        assert!(is_behind(Seen { is_recovering: true, ..current.clone() }));
+        assert!(is_behind(Seen { moving: [samples::id(2)].into(), ..current.clone() }));
+        assert!(!is_behind(current));
     }
 }

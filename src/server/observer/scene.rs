@@ -266,6 +266,13 @@ impl Scene {
         }
     }
 
+    /// Notes that a server's probe failed or used a new connection.
+    pub fn interrupt_life(&mut self, server: &ServerId) {
+        if let Some(life) = self.servers.get_mut(server).and_then(|watched| watched.watch.life.as_mut()) {
+            life.interrupt();
+        }
+    }
+
     /// Records whether a replica that has just answered lacks transactions that it should have received.
     pub fn compare_with_upstream(&mut self, cluster: &Cluster, server: &ServerId, at_ms: u64) {
         let idle = self.observations.get(server).and_then(|seen| seen.receiver_idle);
@@ -389,6 +396,8 @@ impl Scene {
             now_ms,
             shape_since_ms: self.shape_since_ms,
             settles: self.settles(now_ms),
+            epoch: self.shape.as_ref().map_or(0, |shape| shape.epoch),
+            is_recovering: self.shape.as_ref().is_some_and(|shape| shape.busy),
             moving: self.shape.as_ref().map(|shape| shape.moving.clone()).unwrap_or_default(),
             sets: Sets {
                 held_off: BTreeMap::new(),

@@ -55,6 +55,7 @@ pub const TABLES: &[Table] = &[
     ("report an unclear primary", &[("two are writable", |w| { promoted_by_hand(w); w.set_read_only(1, false); w.facts(1).channels.clear(); }, "Alert")]),
     ("record changed members", &[
         ("a replica was moved by hand", |w| w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)], "db3:3306 replicates from db2:3306"),
+        ("the probe began before the last switchover ended", |w| { w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)]; w.seen(3).asked_ms = Some(9); }, NOTHING),
         ("another server answers", |w| stranger(w, "mysql server_id 77".into()), "Changed"),
         ("that very server was confirmed since", |w| stranger(w, samples::identity(Flavor::MySql, 2).to_string()), NOTHING),
     ]),

@@ -222,7 +222,7 @@ impl World {
             observations: &self.observations,
             watermarks: &self.watermarks,
             moving: &self.moving,
-            changed_ms: 0,
+            changed_ms: 10,
             is_settling: false,
             now_ms,
             node: 1,
