@@ -3,7 +3,7 @@
 //! The record may only be too large. A replica joins it on any sign that it may acknowledge, whatever is unknown about the
 //! others. It leaves only when enough of the others hold everything that it may have acknowledged.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     context::Context,
@@ -12,11 +12,16 @@ use super::{
 };
 use crate::{
     core::{
+        analysis::observation::AttemptEnd,
         plan::durability,
         replicated::Change,
         structure::{Durability, Member, desired::SemiSyncGoal, orders::OrderStage},
     },
-    model::{facts::ServerFacts, policy::Ackers, server::ServerId},
+    model::{
+        facts::{Receiver, ServerFacts},
+        policy::Ackers,
+        server::ServerId,
+    },
 };
 
 /// Returns the members whose last facts, however old, show that they may acknowledge the primary's commits.
@@ -60,7 +65,11 @@ fn observed(cx: &Context<'_>) -> Durability {
             _ => durability::without_source_side(ackers.len()),
         };
     }
-    let acks = semi.source_wait_for.unwrap_or(1);
+    let mut acks = semi.source_wait_for.unwrap_or(1);
+    if let Durability::SemiSync { acks: before, .. } = recorded {
+        // Earlier commits may be on fewer replicas. `retire_if_safe` raises the count when they no longer are.
+        acks = acks.min(*before);
+    }
     ackers.extend(recorded.ackers().iter().filter(|server| !Durability::is_unknown_acker(server)).cloned());
     let unknown = (semi.source_clients.unwrap_or(0) as usize).saturating_sub(ackers.len());
     let relay = cx.cluster.replicas_of(&primary.server).find(|member| member.is_binlog_server());
@@ -89,12 +98,54 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(Task::Propose(change)).version(version)]
 }
 
-/// Finds that the primary counts a semi-sync replica that is not known. An inventory lists it, so that it can be adopted.
+/// Returns whether a recorded acker may be one of the semi-sync clients that the primary counts. A frozen one stays connected.
+fn may_be_connected(cx: &Context<'_>, primary: &Member, server: &ServerId) -> bool {
+    match (cx.fresh.get(server), cx.observation(server)) {
+        (Some(facts), _) => durability::acknowledges(facts, primary),
+        (None, Some(seen)) => !matches!(seen.last_attempt, Some((_, AttemptEnd::Refused))),
+        (None, None) => cx.cluster.members.contains_key(server),
+    }
+}
+
+/// Returns how many of the primary's semi-sync clients cannot be one of these ackers.
+fn unexplained_clients(
+    cx: &Context<'_>,
+    (primary, facts): (&Member, &ServerFacts),
+    ackers: &[ServerId],
+) -> usize {
+    let connected = ackers.iter().filter(|server| may_be_connected(cx, primary, server)).count();
+    (facts.semi_sync.source_clients.unwrap_or(0) as usize).saturating_sub(connected)
+}
+
+/// Finds an unknown semi-sync replica that [`record`] misses, because a recorded acker is stopped or down and the totals match.
+/// The rule must wait before it acts: the primary counts a replica for a moment after that has disconnected.
+pub(super) fn record_hidden(cx: &Context<'_>) -> Vec<Finding> {
+    let (recorded, Some(primary)) = (&cx.cluster.durability, cx.primary()) else { return Vec::new() };
+    let unknown = unexplained_clients(cx, primary, recorded.ackers());
+    let durability = recorded.clone().with((1..=unknown).map(Durability::unknown_acker));
+    if durability == *recorded {
+        return Vec::new();
+    }
+    let change = Change::SetDurability { cluster: cx.cluster.id.clone(), durability };
+    vec![Finding::new(Task::Propose(change)).version((unknown, cx.cluster.epoch))]
+}
+
+/// Finds that the primary counts more semi-sync clients than are seen connected. An inventory lists them, so that an unknown
+/// one can be adopted.
 pub(super) fn search(cx: &Context<'_>) -> Vec<Finding> {
-    let unknown =
-        cx.cluster.durability.ackers().iter().filter(|server| Durability::is_unknown_acker(server)).count();
-    let primary = cx.cluster.primary.iter().filter(|_| unknown > 0);
-    primary.map(|primary| Finding::new(Task::Refresh(vec![primary.clone()])).version(unknown)).collect()
+    let (ackers, Some((primary, facts))) = (cx.cluster.durability.ackers(), cx.primary()) else {
+        return Vec::new();
+    };
+    let is_connected = |facts: &&Arc<ServerFacts>| {
+        let channel = facts.channel_from(&primary.identity, &primary.address, "");
+        channel.is_some_and(|channel| channel.receiver == Receiver::Running)
+            && durability::has_replica_side(facts)
+    };
+    let connected = ackers.iter().filter_map(|server| cx.fresh.get(server)).filter(is_connected).count();
+    let clients = facts.semi_sync.source_clients.unwrap_or(0) as usize;
+    let is_due = !ackers.is_empty() && clients > connected || ackers.iter().any(Durability::is_unknown_acker);
+    let finding = || Finding::new(Task::Refresh(vec![primary.server.clone()])).version((clients, connected));
+    is_due.then(finding).into_iter().collect()
 }
 
 /// The recorded ackers, divided by whether they still acknowledge.
@@ -130,15 +181,14 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
             || is_restored(member)
     };
     let (staying, leaving): (Vec<ServerId>, Vec<ServerId>) = ackers.iter().cloned().partition(stays);
-    let is_counted = facts.semi_sync.source_clients.unwrap_or(0) as usize <= staying.len();
-    (!leaving.is_empty() && is_counted && staying.len() >= *acks as usize).then_some(Retirement {
-        acks: *acks,
-        leaving,
-        staying,
-    })
+    let is_counted = unexplained_clients(cx, (primary, facts), &staying) == 0;
+    let is_raised = facts.semi_sync.source_wait_for > Some(*acks);
+    let is_due = (!leaving.is_empty() || is_raised) && is_counted && staying.len() >= *acks as usize;
+    is_due.then_some(Retirement { acks: *acks, leaving, staying })
 }
 
-/// Finds recorded ackers that no longer acknowledge. They are read first, then the primary, then the ackers that stay.
+/// Finds recorded ackers that no longer acknowledge, or that commits wait for more ackers than recorded. The leaving ackers are
+/// read first, then the primary, then the ackers that stay.
 pub(super) fn retire(cx: &Context<'_>) -> Vec<Finding> {
     let (Some(found), Some(primary)) = (retirement(cx), cx.cluster.primary_member()) else {
         return Vec::new();
@@ -151,7 +201,7 @@ pub(super) fn retire(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(Task::Read(batches)).version((&found.leaving, &found.staying, cx.cluster.epoch))]
 }
 
-/// Removes them if enough of the others hold all that the primary had executed after they stopped acknowledging.
+/// Updates the record if enough of the staying ackers hold all that the primary had executed after the change.
 pub(super) fn retire_if_safe(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
     let Retirement { acks, leaving, staying } = retirement(cx)?;
     let read = |member: &Member| -> Option<&ServerFacts> {
@@ -168,9 +218,13 @@ pub(super) fn retire_if_safe(cx: &Context<'_>, _subject: &str, response: Respons
     let of_primary = read(primary)?;
     let has_stopped = |member| read(member).is_some_and(|facts| !durability::acknowledges(facts, primary));
     let holds_all = |facts: &&ServerFacts| durability::hold_all(of_primary, std::slice::from_ref(facts));
+    let holders = members(&staying).into_iter().filter_map(read).filter(holds_all).count();
     let is_safe = members(&leaving).into_iter().all(has_stopped)
-        && of_primary.semi_sync.source_clients.unwrap_or(0) as usize <= staying.len()
-        && members(&staying).into_iter().filter_map(read).filter(holds_all).count() >= acks as usize;
-    let durability = Durability::SemiSync { acks, ackers: staying.clone() };
-    is_safe.then(|| Task::Propose(Change::SetDurability { cluster: cx.cluster.id.clone(), durability }))
+        && unexplained_clients(cx, (primary, of_primary), &staying) == 0
+        && holders >= acks as usize;
+    let raised = of_primary.semi_sync.source_wait_for.filter(|now| *now > acks && holders >= *now as usize);
+    let durability = Durability::SemiSync { acks: raised.unwrap_or(acks), ackers: staying };
+    let is_news = durability != cx.cluster.durability;
+    (is_safe && is_news)
+        .then(|| Task::Propose(Change::SetDurability { cluster: cx.cluster.id.clone(), durability }))
 }

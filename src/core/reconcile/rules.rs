@@ -143,6 +143,10 @@ const GRACE_MS: u64 = 1_000;
 pub(super) const CLUSTER_RULES: &[Rule] = &[
     // The record of the replicas that may have acknowledged a commit.
     Rule::always(Pacing::record("record the semi-sync replicas").backoff(200, 2_000), ackers_record::record),
+    Rule::always(
+        Pacing::record("record an unknown semi-sync replica").after(2_000),
+        ackers_record::record_hidden,
+    ),
     Rule::always(Pacing::record("retire a former semi-sync replica"), ackers_record::retire)
         .then(ackers_record::retire_if_safe),
     Rule::always(

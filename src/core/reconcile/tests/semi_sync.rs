@@ -14,7 +14,10 @@ use crate::{
             starts::{PrimaryRun, WriteMode},
         },
     },
-    model::policy::{Ackers, OnReadOnlyPrimary},
+    model::{
+        facts::Receiver,
+        policy::{Ackers, OnReadOnlyPrimary},
+    },
 };
 
 const MAY_PERSIST: &str = "SYSTEM_VARIABLES_ADMIN, PERSIST_RO_VARIABLES_ADMIN";
@@ -27,6 +30,11 @@ fn moved_away(w: &mut World) {
 
 fn with_unknown_acker(w: &mut World) {
     w.cluster().durability = w.cluster().durability.clone().with([Durability::unknown_acker(1)]);
+}
+
+/// Server 3's IO thread is stopped. The primary still counts two semi-sync clients.
+fn stopped_but_counted(w: &mut World) {
+    w.facts(3).channels[0].receiver = Receiver::Stopped;
 }
 
 /// The primary crashed and came back read-only, with semi-sync. All nodes see that.
@@ -56,8 +64,18 @@ pub const TABLES: &[Table] = &[
         ("the primary restarted writable without it", |w| w.source_side(1, false), "Unprotected"),
         ("the timeout can expire", |w| w.semi(1).source_timeout_ms = Some(10_000), "10000 ms"),
         ("it is switched on while a replica is down", |w| { w.cluster().durability = Durability::Async; w.kill(3); }, "000000000003"),
+        ("commits wait for more replicas than before", |w| w.semi(1).source_wait_for = Some(2), NOTHING),
+    ]),
+    ("record an unknown semi-sync replica", &[
+        ("it takes the place of a stopped acker", stopped_but_counted, "unknown semi-sync replica 1"),
+        ("it takes the place of a dead acker", |w| w.kill(3), "unknown semi-sync replica 1"),
+        ("the stopped acker is no longer counted", |w| { stopped_but_counted(w); w.semi(1).source_clients = Some(1); }, NOTHING),
+        ("a frozen acker is still counted", |w| { w.kill(3); w.seen(3).last_attempt = None; }, NOTHING),
     ]),
     ("retire a former semi-sync replica", &[
+        ("both ackers hold everything after the count was raised", |w| w.semi(1).source_wait_for = Some(2), "acks: 2"),
+        ("one of them is behind", |w| { w.semi(1).source_wait_for = Some(2); w.facts(3).executed = written(9); }, NOTHING),
+        ("the unknown replica takes the place of a stopped acker", |w| { with_unknown_acker(w); stopped_but_counted(w); }, NOTHING),
         ("the other acker holds everything", moved_away, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000002\")]"),
         ("the other acker is behind", |w| { moved_away(w); w.facts(2).executed = written(9); }, NOTHING),
         ("the primary still counts it", |w| w.follow(3, 2), NOTHING),
@@ -66,7 +84,10 @@ pub const TABLES: &[Table] = &[
         ("the unknown replica is gone", with_unknown_acker, "SetDurability"),
         ("the unknown replica is still counted", |w| { with_unknown_acker(w); w.semi(1).source_clients = Some(3); }, NOTHING),
     ]),
-    ("look for an unknown semi-sync replica", &[("one is on record", with_unknown_acker, "Refresh")]),
+    ("look for an unknown semi-sync replica", &[
+        ("one is on record", with_unknown_acker, "Refresh"),
+        ("it takes the place of a stopped acker", stopped_but_counted, "Refresh"),
+    ]),
     ("adopt the observed settings", &[
         ("it was switched on by hand", |w| w.cluster().desired.semi_sync = SemiSyncGoal::Unset, "semi-sync is on (commits wait for 1"),
         ("with a timeout", |w| { w.cluster().desired.semi_sync = SemiSyncGoal::Unset; w.semi(1).source_timeout_ms = Some(9); }, "at most 9 ms"),
