@@ -10,8 +10,9 @@ use crate::core::{
     step::StepEnd,
 };
 
-/// The least time for such a fence, milliseconds. It waits a second for the commits before it disconnects the clients.
-pub(super) const FENCE_MIN_MS: u64 = 3_000;
+/// The least time for such a fence, milliseconds. It waits a second for the commits before it disconnects the clients. On
+/// MariaDB, clients that reconnect cost another second each time, and a fence that ends unknown may roll the failover back.
+pub(super) const FENCE_MIN_MS: u64 = 6_000;
 /// Extra time for the other nodes' reports of their fences, milliseconds.
 const REPORT_MS: u64 = 1_000;
 
@@ -35,7 +36,8 @@ impl Machine {
         }
         // With a disk that hangs, the fence disconnects the clients and then waits for `read_only` until its deadline. With a full
         // binlog disk, MySQL aborts when the first waiting commit is killed. Both end as unknown.
-        let obstacle = if cut_off || self.resumed || self.recovery.kind == Kind::Forced {
+        // A decision from an earlier leader shows that its fence had disconnected them.
+        let obstacle = if cut_off || self.decision.is_some() || self.recovery.kind == Kind::Forced {
             None
         } else if ends().any(StepEnd::is_done) {
             Some("the old primary commits again")

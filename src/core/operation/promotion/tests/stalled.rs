@@ -27,8 +27,10 @@ fn a_stalled_primary_is_replaced_only_after_its_clients_were_disconnected() {
         (StepEnd::Done(StepReport::default()), Ending::Cancelled),
         (StepEnd::Refused { why: "no session".into() }, Ending::Cancelled),
     ] {
-        let mut world = stalled_world(fence.clone());
-        assert!(world.run(false));
-        assert_eq!(world.recovery().ending, Some(ending), "{fence}");
+        for is_resumed in [false, true] {
+            let mut world = stalled_world(fence.clone());
+            assert!(world.run(is_resumed));
+            assert_eq!(world.recovery().ending, Some(ending), "{fence}, resumed: {is_resumed}");
+        }
     }
 }
