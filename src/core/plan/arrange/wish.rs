@@ -95,8 +95,9 @@ pub fn start(
         enough::check(state, &fleet, &mut Plan::default(), drained)?;
     }
     let (mut plan, words) = planned(state, &fleet, wish)?;
-    if !matches!(wish, Wish::SemiSync(_)) {
-        enough::check(state, &fleet, &mut plan, drained)?;
+    match wish {
+        Wish::SemiSync(acks) => enough::check_raise(state, &fleet, &mut plan, *acks)?,
+        _ => enough::check(state, &fleet, &mut plan, drained)?,
     }
     if let Wish::Edges(Ask::Return { servers }) = wish {
         enough::restore(state, &fleet, &mut plan, servers);

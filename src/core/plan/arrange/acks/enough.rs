@@ -179,6 +179,36 @@ pub fn check(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, drained: &[Serve
     })
 }
 
+/// Checks a plan that makes commits wait for `acks` replicas. If that is more than now, as many must be ready to acknowledge, and
+/// no other operation may take them away meanwhile.
+pub fn check_raise(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, acks: u32) -> Result<(), Refusal> {
+    let Some((primary, facts)) = fleet.cluster.primary_member().zip(fleet.primary()) else { return Ok(()) };
+    let now = if let SemiSyncGoal::On { acks } = SemiSyncGoal::observed(&facts.semi_sync) { acks } else { 0 };
+    if acks <= now {
+        return Ok(());
+    }
+    let is_ready = |seat: &&Seat<'_>| {
+        seat.member.state == MemberState::Normal
+            && !seat.member.is_binlog_server()
+            && seat.receives().is_some_and(|channel| channel.receiver == Receiver::Running)
+            && is_dependable(state, fleet, seat)
+    };
+    let ready: Vec<&ServerId> =
+        fleet.replicas_of(&primary.server).filter(is_ready).map(|seat| &seat.member.server).collect();
+    if ready.len() < acks as usize {
+        return Err(Refusal::Invalid(format!(
+            "commits on {} would wait for {acks} acknowledgements, and only {} replicas are ready to give them. A replica that \
+             is stopped, in downtime or far behind does not count",
+            primary.address,
+            ready.len()
+        )));
+    }
+    let is_untouched = |server: &&ServerId| plan.stages.iter().flatten().all(|job| job.server != **server);
+    let kept: Vec<ServerId> = ready.into_iter().filter(is_untouched).cloned().collect();
+    plan.through.extend(kept);
+    Ok(())
+}
+
 /// Adds the jobs that let returning servers acknowledge again, so that the next server can be drained right away.
 pub fn restore(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, returning: &[ServerId]) {
     let desired = &fleet.cluster.desired;
@@ -257,6 +287,11 @@ mod tests {
                 (1..=3).for_each(|n| facts.get_mut(&id(n)).unwrap().executed = all.clone());
             },
         ];
+        assert!(planned(&Wish::SemiSync(3), |_, _| {}).starts_with("planned"));
+        for (n, change) in cases.into_iter().enumerate() {
+            let answer = planned(&Wish::SemiSync(3), change);
+            assert!(answer.contains("would wait for 3 acknowledgements"), "{n}: {answer}");
+        }
         for wish in removals() {
             assert!(planned(&wish, |_, _| {}).starts_with("planned"), "{wish:?}");
             for (n, change) in cases.into_iter().enumerate() {
