@@ -41,7 +41,7 @@ use crate::{
     model::{
         facts::{Channel, ServerFacts},
         gtid::GtidSet,
-        policy::{PromotionRule, TooFewAckers},
+        policy::{Ackers, PromotionRule, TooFewAckers},
         server::ServerId,
     },
 };
@@ -253,7 +253,11 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
         ahead::name(recovery, sets, &mut decision);
     }
     let follows = |m: &&&Member| is_acker(recovery, sets, m) && !decision.special.ahead.contains(&m.server);
-    let ackers: Vec<Revoked> = others.iter().filter(follows).map(|m| revoked(m, recovery)).collect();
+    let mut ackers: Vec<Revoked> = others.iter().filter(follows).map(|m| revoked(m, recovery)).collect();
+    let missing =
+        recovery.semi_sync.as_ref().map_or(0, |(acks, _)| (*acks as usize).saturating_sub(ackers.len()));
+    let spare = others.iter().filter(|m| is_spare_acker(state, recovery, sets, m));
+    ackers.extend(spare.take(missing).map(|m| revoked(m, recovery)));
     decision.unprotected = too_few_ackers(state, recovery, best.member, ackers.len())?;
     if let Some((acks, _)) = recovery.semi_sync.as_ref().filter(|_| decision.unprotected.is_none()) {
         (decision.semi_sync_acks, decision.ackers) = (Some(*acks), ackers);
@@ -562,6 +566,23 @@ fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
 fn is_acker(recovery: &Recovery, sets: &Sets, member: &Member) -> bool {
     let listed = recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(&member.server));
     listed && sets.facts.contains_key(&member.server) && member.server != recovery.old_primary.server
+}
+
+/// Returns whether a switchover may enable semi-sync on this replica, in the place of an acker that it promotes. A failover does
+/// not, because it would be rolled back if the replica then failed to follow.
+fn is_spare_acker(state: &State, recovery: &Recovery, sets: &Sets, member: &Member) -> bool {
+    let server = &member.server;
+    let is_switched_off = |cluster: &Cluster| cluster.desired.ackers.get(server) == Some(&false);
+    recovery.kind == Kind::Switchover
+        && state.feature_level >= DESIRED_STATE_LEVEL
+        && state.policy_of(&recovery.cluster).semi_sync_ackers != Ackers::AsTheyAre
+        && !state.clusters.get(&recovery.cluster).is_some_and(is_switched_off)
+        && !state.downtimes.contains_key(server)
+        && !is_acker(recovery, sets, member)
+        && *server != recovery.old_primary.server
+        && member.channels <= 1
+        && !member.is_binlog_server()
+        && sets.facts.get(server).is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
 }
 
 fn revoked(member: &Member, recovery: &Recovery) -> Revoked {

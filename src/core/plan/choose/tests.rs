@@ -521,6 +521,18 @@ fn with_too_few_ackers_left_policy_says_whether_it_goes_on_without() {
 }
 
 #[test]
+fn a_switchover_to_the_only_acker_enables_semi_sync_on_another_replica() {
+    for (policy, acks) in [(Ackers::Exact, Some(1)), (Ackers::AsTheyAre, None)] {
+        let mut case = Case::of(Kind::Switchover);
+        (case.state.feature_level, case.state.policy.semi_sync_ackers) = (DESIRED_STATE_LEVEL, policy);
+        case.semi_sync(1, &[2]);
+        case.facts(4).semi_sync.replica_enabled = Some(false);
+        let decision = case.decide().unwrap();
+        assert_eq!((decision.candidate.server, decision.semi_sync_acks), (id(2), acks), "{policy:?}");
+    }
+}
+
+#[test]
 fn the_others_are_re_pointed_but_for_those_out_of_service() {
     let mut case = Case::new();
     case.member(4).state = MemberState::Quarantined { errant: "x:1".into(), why: "returned".into() };

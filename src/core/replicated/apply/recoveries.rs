@@ -10,7 +10,7 @@ use crate::{
             audit::EventKind,
             command::StartRecovery,
             recovery::{Decision, Ending, Kind, PassedOver, Phase, Recovery, StepRecord, Waiver},
-            state::{Block, State},
+            state::{Block, DESIRED_STATE_LEVEL, State},
         },
         structure::{
             Cluster, Durability, MemberState,
@@ -293,6 +293,13 @@ impl State {
         recovery.side_effects = true;
         recovery.decision = Some(decision.clone());
         let cluster = recovery.cluster.clone();
+        if let Some(cluster) =
+            self.clusters.get_mut(&cluster).filter(|_| self.feature_level >= DESIRED_STATE_LEVEL)
+        {
+            // A replica on which a switchover enables semi-sync acknowledges the old primary's commits after a rollback.
+            let ackers = decision.ackers.iter().map(|acker| acker.target.server.clone());
+            cluster.durability = cluster.durability.clone().with(ackers);
+        }
         // The command that makes a server a candidate revokes the standing orders against it.
         self.orders.retain(|_, order| order.target.server != decision.candidate.server);
         let loss = if decision.lost.is_empty() {
