@@ -142,7 +142,8 @@ impl State {
                 now: cluster.epoch,
             });
         }
-        let was_read_only = cluster.primary_run().is_some_and(|before| before.mode == WriteMode::SetReadOnly);
+        // Before the first record, the flag can come from an old command that an upgrade has replayed.
+        let was_read_only = cluster.primary_run().is_none_or(|before| before.mode == WriteMode::SetReadOnly);
         if was_read_only && run.mode == WriteMode::Writable {
             // An operator made it writable by hand, which ends `quorate read-only on`.
             cluster.desired.read_only_in_epoch = None;
@@ -268,6 +269,16 @@ mod tests {
             let desired = &cluster(&state).desired;
             assert_eq!((desired.semi_sync, desired.ackers.len()), (goal, ackers), "{durability}");
         }
+    }
+
+    #[test]
+    fn an_old_read_only_command_does_not_bind_a_primary_that_is_writable_after_the_upgrade() {
+        let mut state = state(7, Durability::Async);
+        run(&mut state, 1, Chore::ReadOnly { on: true }, false);
+        apply(&mut state, 0, Change::RaiseFeatureLevel { level: 8 });
+        let run = PrimaryRun { epoch: 1, started_at_s: 1, mode: WriteMode::Writable };
+        state.record_primary_run(&cluster(&state).id.clone(), run).unwrap();
+        assert_eq!(cluster(&state).desired.read_only_in_epoch, None);
     }
 
     #[test]
