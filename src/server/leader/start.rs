@@ -82,6 +82,7 @@ impl Leader {
         let Some((cluster, agreed, gate)) = self.agreed(id, &dated_verdicts) else {
             if is_over(&dated_verdicts) {
                 self.refusals.forget(id);
+                self.on_failure_over(id);
             }
             return;
         };
@@ -89,6 +90,7 @@ impl Leader {
         if rows::repair(agreed.code) == Repair::Nothing || self.tools.read(held) {
             return;
         }
+        self.on_failure_agreed(&cluster, agreed.code, gate.as_ref());
         if let Some(refusal) = gate {
             self.tell_refusal(id, &refusal);
             return;

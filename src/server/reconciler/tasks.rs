@@ -22,6 +22,7 @@ use crate::{
         group::SELF,
         leader::{LeaderHandle, Message, StartError},
         observer::ObserverHandle,
+        pre_hooks,
         tools::Tools,
     },
 };
@@ -61,7 +62,10 @@ impl Worker {
 
     pub async fn perform(&self, cluster: Option<&ClusterId>, task: Task) -> Outcome {
         match task {
-            Task::Propose(change) => self.propose(change).await,
+            Task::Propose(change) => match pre_hooks::before(&self.tools, self.term, &change).await {
+                Ok(()) => self.propose(change).await,
+                Err(refusal) => refusal.into(),
+            },
             Task::Switchover(start) => self.switch_over(start).await,
             Task::Run { warrant, step, timeout_ms, then } => {
                 self.run(cluster, warrant, step, Duration::from_millis(timeout_ms), then).await
@@ -109,6 +113,11 @@ impl Worker {
     }
 
     async fn switch_over(&self, start: Box<StartRecovery>) -> Outcome {
+        if let Err(refusal) =
+            pre_hooks::before(&self.tools, self.term, &Change::StartRecovery(start.clone())).await
+        {
+            return refusal.into();
+        }
         tracing::info!(cluster = %start.cluster, "switching over to the preferred server, which has caught up");
         let (reply, answer) = oneshot::channel();
         self.leader.tell(Message::Operator { start, by: SELF.to_owned(), request_id: None, reply }).await;
