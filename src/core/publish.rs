@@ -12,12 +12,12 @@ pub use self::validation::{check, required};
 use crate::{
     core::{
         analysis::Code,
-        replicated::{AuditEntry, Ending, EventKind, Kind, Phase, Recovery, State},
+        replicated::{AuditEntry, Ending, Kind, Phase, Recovery, State},
         structure::Cluster,
     },
     model::{
         server::ClusterId,
-        sinks::{Destination, EventId, OnFailure, Primary, Sink},
+        sinks::{ChangeOutcome, Destination, EventId, OnFailure, Primary, Sink},
     },
 };
 
@@ -170,9 +170,15 @@ pub fn recipients(state: &State, sink: &Sink, entry: &AuditEntry) -> Vec<Recipie
     selected
         .map(|hook| {
             let to = Destination::Command(hook.command.clone());
+            let events = if hook.events.is_empty() { &sink.events } else { &hook.events };
             let kinds = if hook.kinds.is_empty() { &sink.kinds } else { &hook.kinds };
-            let narrowed =
-                Sink { to, kinds: kinds.clone(), outcome: hook.outcome.or(sink.outcome), ..sink.clone() };
+            let narrowed = Sink {
+                to,
+                events: events.clone(),
+                kinds: kinds.clone(),
+                outcome: hook.outcome.or(sink.outcome),
+                ..sink.clone()
+            };
             Recipient { sink: narrowed, on_failure: hook.on_failure }
         })
         .collect()
@@ -180,26 +186,27 @@ pub fn recipients(state: &State, sink: &Sink, entry: &AuditEntry) -> Vec<Recipie
 
 /// Returns whether a newer primary makes it wrong to deliver an event.
 ///
-/// After a failed attempt, that holds for every event of an earlier recovery. Before the first attempt, it holds only for a
-/// `published` event whose successor the recipient will receive. A hook that is not retried is never superseded: it may have to
-/// undo something on each former primary.
+/// After a failed attempt, that holds for every event of an earlier recovery. Before the first attempt, it holds only for an
+/// event that announces a primary, and only if the recipient will hear of a newer one. A hook that is not retried is never
+/// superseded: it may have to undo something on each former primary.
 pub fn is_superseded(state: &State, recipient: &Recipient, event: EventId, has_failed: bool) -> bool {
     let Some(entry) = state.event(event) else { return false };
     let Some(recovery) = entry.recovery.and_then(|id| state.recoveries.get(&id)) else { return false };
     // A running recovery is about to raise the epoch itself.
     let own_epoch = recovery.epoch + u64::from(serves(recovery) || recovery.ending.is_none());
     let is_outdated = state.clusters.get(&recovery.cluster).is_some_and(|cluster| cluster.epoch > own_epoch);
+    let announces_primary = |entry: &AuditEntry| {
+        entry.recovery.is_some() && state.change_outcome(entry) == Some(ChangeOutcome::Succeeded)
+    };
     let has_successor = || {
-        let mut later = state.audit.iter().rev().take_while(|other| other.id() > event);
-        later.any(|other| {
-            other.kind == EventKind::Published
-                && other.cluster == entry.cluster
-                && state.concerns(&recipient.sink, other)
-        })
+        let later = state.audit.iter().rev().take_while(|other| other.id() > event);
+        let mut of_later_recoveries =
+            later.filter(|other| other.cluster == entry.cluster && other.recovery != entry.recovery);
+        of_later_recoveries.any(|other| announces_primary(other) && state.concerns(&recipient.sink, other))
     };
     recipient.on_failure == OnFailure::Retry
         && is_outdated
-        && (has_failed || entry.kind == EventKind::Published && has_successor())
+        && (has_failed || announces_primary(entry) && has_successor())
 }
 
 /// Returns the input of the hooks that run before an automatic failover.

@@ -1,12 +1,14 @@
 //! Delivers events to a command, a webhook or a hook list.
 //!
-//! One attempt runs at a time, and the events of each cluster are delivered in order. While an event waits for its retry, the
-//! other clusters go on.
+//! The events of each cluster are delivered in order. While an event waits for its retry, the other clusters go on. A command or
+//! a webhook gets one attempt at a time, and a hook list runs for several clusters at once.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
 
 use super::Teller;
 use crate::{
@@ -29,6 +31,9 @@ const GIVEN_UP_SHOWN_MS: u64 = 3_600_000;
 /// The interval at which such problems are checked for expiry.
 const EXPIRY_INTERVAL_MS: u64 = 60_000;
 
+/// The number of clusters that a hook list runs for at the same time.
+const LIST_CONCURRENCY: usize = 32;
+
 /// The pending events of one sink.
 pub(super) struct Deliveries {
     teller: Teller,
@@ -48,6 +53,8 @@ struct Queue {
     events: VecDeque<EventId>,
     /// The progress of the first event, once it has been attempted.
     current: Option<Delivery>,
+    /// Whether the first event is being attempted.
+    is_running: bool,
 }
 
 struct Delivery {
@@ -57,6 +64,8 @@ struct Delivery {
     /// The errors of the recipients that were given up.
     failures: Vec<String>,
     retry: Option<Retry>,
+    /// The end of the `Retry-After` of the last attempt.
+    paused_until_ms: u64,
 }
 
 /// The failed attempts of the first recipient.
@@ -97,21 +106,31 @@ impl Deliveries {
     pub(super) async fn run(mut self) {
         let tools = self.teller.tools.clone();
         let mut applied = tools.ports.log.applied();
+        let concurrency = if self.teller.sink.hooks().is_empty() { 1 } else { LIST_CONCURRENCY };
+        let mut running = FuturesUnordered::new();
         loop {
             applied.mark_unchanged();
             let now_ms = tools.now_ms();
             let due = tools.read(|state| {
                 self.enqueue(state);
-                self.first_due(state, now_ms)
+                self.first_due(state, now_ms).filter(|_| running.len() < concurrency)
             });
             match due {
-                Some((due_ms, cluster)) if due_ms <= now_ms => self.advance(cluster).await,
+                Some((due_ms, cluster)) if due_ms <= now_ms => {
+                    running.extend(self.begin(cluster).map(|delivery| self.teller.clone().advance(delivery)));
+                }
                 _ if self.expire_at_ms <= now_ms => self.expire_problems(now_ms).await,
                 _ => {
                     let until_ms = due.map_or(self.expire_at_ms, |(due_ms, _)| due_ms.min(self.expire_at_ms));
                     let changed = tools.within(Duration::from_millis(until_ms - now_ms), applied.changed());
-                    if matches!(changed.await, Some(Err(_))) {
-                        return;
+                    tokio::select! {
+                        biased;
+                        Some(delivery) = running.next() => self.put_back(delivery),
+                        changed = changed => {
+                            if matches!(changed, Some(Err(_))) {
+                                return;
+                            }
+                        }
                     }
                 }
             }
@@ -130,7 +149,7 @@ impl Deliveries {
 
     /// Returns the queue whose turn is next, and when. Among those that are due, it has the oldest event.
     fn first_due(&self, state: &State, now_ms: u64) -> Option<(u64, Option<ClusterId>)> {
-        let heads = self.queues.iter().map(|(cluster, queue)| {
+        let heads = self.queues.iter().filter(|(_, queue)| !queue.is_running).map(|(cluster, queue)| {
             let waiting = queue.current.as_ref().filter(|delivery| !delivery.is_superseded(state));
             let due_ms = waiting.and_then(|delivery| delivery.retry.as_ref()).map_or(0, |retry| retry.due_ms);
             (due_ms.max(self.paused_until_ms).max(now_ms), queue.events.front(), cluster)
@@ -143,106 +162,43 @@ impl Deliveries {
         first.map(|(due_ms, _, cluster)| (due_ms, cluster.clone()))
     }
 
-    /// Works on the first event of a queue until it is done or has to wait for a retry.
-    async fn advance(&mut self, cluster: Option<ClusterId>) {
-        let Some(mut queue) = self.queues.remove(&cluster) else { return };
-        let Some(event) = queue.events.front().copied() else { return };
-        match queue.current.take().or_else(|| self.begin(event)) {
-            Some(mut delivery) => {
-                if self.deliver(&mut delivery).await {
-                    let status = match delivery.failures.is_empty() {
-                        true => Told::Taken,
-                        false => Told::GivenUp { why: delivery.failures.join("; ") },
-                    };
-                    self.teller.record(event, cluster.clone(), status).await;
-                } else {
-                    queue.current = Some(delivery);
-                }
-            }
-            None => {
-                tracing::warn!(sink = self.teller.name, %event, "an event left the audit log before it was delivered")
-            }
-        }
-        if queue.current.is_none() {
-            queue.events.pop_front();
-        }
-        if !queue.events.is_empty() {
-            self.queues.insert(cluster, queue);
-        }
-    }
-
-    fn begin(&self, event: EventId) -> Option<Delivery> {
-        self.teller.tools.read(|state| {
+    /// Takes the first event of a queue for an attempt.
+    fn begin(&mut self, cluster: Option<ClusterId>) -> Option<Delivery> {
+        let queue = self.queues.get_mut(&cluster)?;
+        let event = *queue.events.front()?;
+        let new = |state: &State| {
             let entry = state.event(event)?;
             let recipients = publish::recipients(state, &self.teller.sink, entry).into();
-            Some(Delivery { next: Next::of(state, entry), recipients, failures: Vec::new(), retry: None })
-        })
-    }
-
-    /// Goes through the recipients in order. Returns whether all are done.
-    async fn deliver(&mut self, delivery: &mut Delivery) -> bool {
-        let (tools, event) = (self.teller.tools.clone(), delivery.next.id);
-        while let Some(recipient) = delivery.recipients.front().cloned() {
-            let to = &recipient.sink.to;
-            if tools.read(|state| delivery.is_superseded(state)) {
-                tracing::info!(sink = self.teller.name, %event, "a newer primary supersedes the notification of {to}");
-                delivery.finish_recipient();
-                continue;
-            }
-            let began_ms = tools.now_ms();
-            let Err(mut error) = self.attempt(&recipient, delivery.next.clone()).await else {
-                delivery.finish_recipient();
-                continue;
-            };
-            if !self.teller.sink.hooks().is_empty() {
-                error.why = format!("hook `{}`: {}", to.name(), error.why);
-            }
-            tracing::warn!(sink = self.teller.name, %event, why = error.why, "a sink did not take an event");
-            let may_retry = recipient.on_failure == OnFailure::Retry && !error.is_permanent;
-            if may_retry && self.schedule_retry(delivery, &error, began_ms).await {
-                return false;
-            }
-            delivery.failures.push(error.why);
-            delivery.finish_recipient();
-            if recipient.on_failure == OnFailure::Stop {
-                break;
-            }
-        }
-        true
-    }
-
-    async fn attempt(&self, Recipient { sink, .. }: &Recipient, next: Next) -> Result<(), DeliveryError> {
-        let attempt = self.teller.outlets.deliver(sink, next);
-        let late =
-            || Err(format!("{} did not end within {} ms, and was ended", sink.to, sink.timeout_ms).into());
-        self.teller.tools.within(Duration::from_millis(sink.timeout_ms), attempt).await.unwrap_or_else(late)
-    }
-
-    /// Schedules the next attempt and reports a failure that has lasted. Returns false if the time for retries is over.
-    async fn schedule_retry(
-        &mut self,
-        delivery: &mut Delivery,
-        error: &DeliveryError,
-        began_ms: u64,
-    ) -> bool {
-        let (sink, now_ms) = (&self.teller.sink, self.teller.tools.now_ms());
-        let retry = delivery.retry.get_or_insert(Retry { began_ms, ..Retry::default() });
-        retry.attempts += 1;
-        let failing_ms = now_ms.saturating_sub(retry.began_ms);
-        let requested =
-            error.retry_after.unwrap_or_default().min(Duration::from_millis(sink.give_up_after_ms));
-        let requested_ms = requested.as_millis() as u64;
-        self.paused_until_ms = now_ms + requested_ms;
-        let Verdict::Again { pause_ms, problem } = retry::after(sink, retry.attempts, failing_ms) else {
-            return false;
+            let next = Next::of(state, entry);
+            Some(Delivery { next, recipients, failures: Vec::new(), retry: None, paused_until_ms: 0 })
         };
-        retry.due_ms = now_ms + pause_ms;
-        if (problem || requested_ms >= PROBLEM_MS) && retry.reported.as_ref() != Some(&error.why) {
-            retry.reported = Some(error.why.clone());
-            let status = Told::Failing { why: error.why.clone() };
-            self.teller.record(delivery.next.id, delivery.next.cluster.clone(), status).await;
+        let delivery = queue.current.take().or_else(|| self.teller.tools.read(new));
+        queue.is_running = true;
+        if delivery.is_none() {
+            tracing::warn!(sink = self.teller.name, %event, "an event left the audit log before it was delivered");
+            self.remove_first(&cluster);
         }
-        true
+        delivery
+    }
+
+    /// Handles the end of an attempt: the event is done, or waits for its retry.
+    fn put_back(&mut self, delivery: Delivery) {
+        self.paused_until_ms = self.paused_until_ms.max(delivery.paused_until_ms);
+        if delivery.recipients.is_empty() {
+            self.remove_first(&delivery.next.cluster);
+        } else if let Some(queue) = self.queues.get_mut(&delivery.next.cluster) {
+            queue.is_running = false;
+            queue.current = Some(delivery);
+        }
+    }
+
+    fn remove_first(&mut self, cluster: &Option<ClusterId>) {
+        let Some(queue) = self.queues.get_mut(cluster) else { return };
+        queue.is_running = false;
+        queue.events.pop_front();
+        if queue.events.is_empty() {
+            self.queues.remove(cluster);
+        }
     }
 
     /// Ends the problems of events that were given up long ago. A rare event, such as a failover, may have no successor that
@@ -264,5 +220,80 @@ impl Deliveries {
                 self.teller.record(event, cluster, Told::Taken).await;
             }
         }
+    }
+}
+
+impl Teller {
+    /// Delivers an event as far as possible now, and records the result if no recipient is left.
+    async fn advance(self, mut delivery: Delivery) -> Delivery {
+        self.deliver(&mut delivery).await;
+        if delivery.recipients.is_empty() {
+            let status = match delivery.failures.is_empty() {
+                true => Told::Taken,
+                false => Told::GivenUp { why: delivery.failures.join("; ") },
+            };
+            self.record(delivery.next.id, delivery.next.cluster.clone(), status).await;
+        }
+        delivery
+    }
+
+    /// Goes through the recipients in order, until all are done or one has to wait for a retry.
+    async fn deliver(&self, delivery: &mut Delivery) {
+        let (tools, event) = (self.tools.clone(), delivery.next.id);
+        while let Some(recipient) = delivery.recipients.front().cloned() {
+            let to = &recipient.sink.to;
+            if tools.read(|state| delivery.is_superseded(state)) {
+                tracing::info!(sink = self.name, %event, "a newer primary supersedes the notification of {to}");
+                delivery.finish_recipient();
+                continue;
+            }
+            let began_ms = tools.now_ms();
+            let Err(mut error) = self.attempt(&recipient, delivery.next.clone()).await else {
+                delivery.finish_recipient();
+                continue;
+            };
+            if !self.sink.hooks().is_empty() {
+                error.why = format!("hook `{}`: {}", to.name(), error.why);
+            }
+            tracing::warn!(sink = self.name, %event, why = error.why, "a sink did not take an event");
+            let may_retry = recipient.on_failure == OnFailure::Retry && !error.is_permanent;
+            if may_retry && self.schedule_retry(delivery, &error, began_ms).await {
+                return;
+            }
+            delivery.failures.push(error.why);
+            delivery.finish_recipient();
+            if recipient.on_failure == OnFailure::Stop {
+                delivery.recipients.clear();
+            }
+        }
+    }
+
+    async fn attempt(&self, Recipient { sink, .. }: &Recipient, next: Next) -> Result<(), DeliveryError> {
+        let attempt = self.outlets.deliver(sink, next);
+        let late =
+            || Err(format!("{} did not end within {} ms, and was ended", sink.to, sink.timeout_ms).into());
+        self.tools.within(Duration::from_millis(sink.timeout_ms), attempt).await.unwrap_or_else(late)
+    }
+
+    /// Schedules the next attempt and reports a failure that has lasted. Returns false if the time for retries is over.
+    async fn schedule_retry(&self, delivery: &mut Delivery, error: &DeliveryError, began_ms: u64) -> bool {
+        let (sink, now_ms) = (&self.sink, self.tools.now_ms());
+        let retry = delivery.retry.get_or_insert(Retry { began_ms, ..Retry::default() });
+        retry.attempts += 1;
+        let failing_ms = now_ms.saturating_sub(retry.began_ms);
+        let requested =
+            error.retry_after.unwrap_or_default().min(Duration::from_millis(sink.give_up_after_ms));
+        let requested_ms = requested.as_millis() as u64;
+        delivery.paused_until_ms = now_ms + requested_ms;
+        let Verdict::Again { pause_ms, problem } = retry::after(sink, retry.attempts, failing_ms) else {
+            return false;
+        };
+        retry.due_ms = now_ms + pause_ms;
+        if (problem || requested_ms >= PROBLEM_MS) && retry.reported.as_ref() != Some(&error.why) {
+            retry.reported = Some(error.why.clone());
+            let status = Told::Failing { why: error.why.clone() };
+            self.record(delivery.next.id, delivery.next.cluster.clone(), status).await;
+        }
+        true
     }
 }
