@@ -7,6 +7,7 @@ mod membership;
 mod planning;
 mod problems;
 mod starting;
+mod warnings;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,9 +18,9 @@ use tonic::service::Interceptor;
 
 use crate::{
     api::backend::{
-        Backend, Backup, Checked, DiscoverWish, Discovered, Failure, GroupChange, GroupTrouble, GroupView,
-        LeaderChannel, LiveServer, NodeRole, NodeView, PlanView, ProblemView, Program, RoleChange, Stamped,
-        StateHash, UNKNOWN_AGE,
+        Backend, Backup, Checked, DiscoverWish, Discovered, Failure, Found, GroupChange, GroupTrouble,
+        GroupView, LeaderChannel, LiveServer, NodeRole, NodeView, PlanView, ProblemView, Program, RoleChange,
+        Stamped, StateHash, UNKNOWN_AGE,
     },
     core::{
         agreement::DatedVerdict,
@@ -259,6 +260,10 @@ impl Backend for NodeBackend {
         own: bool,
     ) -> Result<Checked, Failure> {
         self.check_now(cluster, server, own).await
+    }
+
+    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<Found> {
+        self.warnings(cluster, server).await
     }
 
     async fn plan(&self, wish: &RoleChange) -> Result<PlanView, Failure> {

@@ -1,0 +1,44 @@
+//! The warnings of `check`: limits of a failover that apply to a cluster although nothing is misconfigured.
+
+use super::NodeBackend;
+use crate::{
+    api::backend::Found,
+    core::analysis::{checks, members::server::Server, problem::View},
+    model::server::{ClusterId, ServerId},
+};
+
+impl NodeBackend {
+    /// Returns the warnings about a cluster, or about one server of it, from this node's observations.
+    pub(super) async fn warnings(&self, id: &ClusterId, only: Option<&ServerId>) -> Vec<Found> {
+        let Ok(cluster) = self.cluster(id) else { return Vec::new() };
+        let snapshot = self.observer.look(id.clone()).await.unwrap_or_default();
+        let node = self.raft.node_id();
+        self.raft.read(|state| {
+            let view = View {
+                cluster: &cluster,
+                observations: &snapshot.observations,
+                policy: state.policy_of(id),
+                downtimes: &state.downtimes,
+                orders: &state.orders,
+                now_ms: snapshot.now_ms,
+                urgent_round_done_ms: None,
+                recoveries_running: cluster.slot.is_some(),
+                moving: &snapshot.moving,
+            };
+            let mut warnings = Vec::new();
+            for member in
+                cluster.members.values().filter(|member| only.is_none_or(|only| *only == member.server))
+            {
+                let limits = checks::limits(&Server::of(&view, None, member));
+                warnings.extend(limits.into_iter().map(|limit| Found {
+                    check: limit.check.name().to_owned(),
+                    server: member.address.to_string(),
+                    text: limit.what,
+                    mend: limit.mend,
+                    nodes: [node].into(),
+                }));
+            }
+            warnings
+        })
+    }
+}
