@@ -43,7 +43,11 @@ type Answer = (StatusCode, String);
 pub async fn primary(
     Extracted(inside): Extracted<Arc<Inside>>,
     Path((cluster, server)): Path<(String, String)>,
+    Query(pairs): Query<BTreeMap<String, String>>,
 ) -> Response {
+    if !pairs.is_empty() {
+        return Refused::invalid("the check for the primary takes no parameters").into_response();
+    }
     if let Some(refused) = inside.without_leader() {
         return refused.into_response();
     }

@@ -1,10 +1,13 @@
 //! `quorate proxy` as a program: where connections go, when they wait, and when they end.
 #![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
 
+mod limits;
 mod node;
 #[path = "../live/ports.rs"]
 mod ports;
+mod replicas;
 mod servers;
+mod switchovers;
 
 use std::{
     net::{SocketAddr, TcpListener},

@@ -13,7 +13,10 @@ use std::{
 
 use futures::{Stream, StreamExt as _, stream};
 use quorate::proto::v1 as pb;
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinHandle,
+};
 use tonic::{
     Request, Response, Status,
     body::Body,
@@ -30,6 +33,12 @@ struct Story {
     /// How often it had no leader to ask.
     helpless: watch::Sender<u64>,
     events: watch::Sender<Vec<pb::Event>>,
+    /// The open streams of holds.
+    hold_streams: watch::Sender<Vec<mpsc::UnboundedSender<pb::Hold>>>,
+    /// The tickets that were confirmed.
+    confirmed: watch::Sender<Vec<u64>>,
+    /// The `authorization` header without which calls are refused.
+    login: Mutex<Option<&'static str>>,
 }
 
 /// A node. Dropping it ends it, with all its streams.
@@ -87,6 +96,31 @@ impl Node {
         tokio::time::timeout(super::SOON, helpless.changed()).await.expect("nobody asks it").unwrap();
     }
 
+    /// Refuses calls that lack this `authorization` header.
+    pub fn requires_login(&self, login: &'static str) {
+        *self.story.login.lock().unwrap() = Some(login);
+    }
+
+    /// Asks the proxy to hold its clients for the switchover at this index, and waits for its confirmation.
+    pub async fn holds(&self, index: u64, expires_in_ms: u64) {
+        let hold = pb::Hold { cluster: "c-1".to_owned(), recovery: index, expires_in_ms, ticket: index };
+        let (mut streams, mut confirmed) =
+            (self.story.hold_streams.subscribe(), self.story.confirmed.subscribe());
+        let confirmation = async {
+            // The proxy subscribes a second time when it has learned the id of the cluster.
+            while !confirmed.borrow_and_update().contains(&index) {
+                for stream in streams.borrow_and_update().iter() {
+                    let _ = stream.send(hold.clone());
+                }
+                tokio::select! {
+                    _ = streams.changed() => {}
+                    _ = confirmed.changed() => {}
+                }
+            }
+        };
+        tokio::time::timeout(super::SOON, confirmation).await.expect("the proxy confirms the hold");
+    }
+
     /// It tells everybody who watches.
     pub fn tells(&self, index: u64, kind: &str, server: Option<SocketAddr>) {
         let server = server.map(|server| server.to_string()).unwrap_or_default();
@@ -107,7 +141,7 @@ pub fn replica(at: SocketAddr, lag_s: u64) -> pb::Member {
 
 /// Services by their names, so that none has to know every call of its interface.
 macro_rules! service {
-    ($name:ident, $path:literal, $how:ident) => {
+    ($name:ident, $path:literal) => {
         #[derive(Clone)]
         struct $name(Arc<Story>);
 
@@ -126,14 +160,65 @@ macro_rules! service {
 
             fn call(&mut self, request: http::Request<Body>) -> Self::Future {
                 let service = self.clone();
-                Box::pin(async move { Ok(Grpc::new(ProstCodec::default()).$how(service, request).await) })
+                Box::pin(async move { Ok(respond(service.0, request).await) })
             }
         }
     };
 }
 
-service!(Topology, "quorate.v1.Topology", unary);
-service!(Events, "quorate.v1.Events", server_streaming);
+service!(Topology, "quorate.v1.Topology");
+service!(Events, "quorate.v1.Events");
+
+async fn respond(story: Arc<Story>, request: http::Request<Body>) -> http::Response<Body> {
+    let login = *story.login.lock().unwrap();
+    if login.is_some_and(|login| request.headers().get("authorization").is_none_or(|sent| sent != login)) {
+        return Status::unauthenticated("a login is needed").into_http();
+    }
+    let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
+    match method.as_str() {
+        "GetCluster" => Grpc::new(ProstCodec::default()).unary(Topology(story), request).await,
+        "WatchEvents" => Grpc::new(ProstCodec::default()).server_streaming(Events(story), request).await,
+        "WatchHolds" => Grpc::new(ProstCodec::default()).server_streaming(Holds(story), request).await,
+        "ConfirmHold" => Grpc::new(ProstCodec::default()).unary(Confirmations(story), request).await,
+        _ => Status::unimplemented(method).into_http(),
+    }
+}
+
+struct Holds(Arc<Story>);
+
+impl Service<Request<pb::WatchHoldsRequest>> for Holds {
+    type Response = Response<stream::BoxStream<'static, Result<pb::Hold, Status>>>;
+    type Error = Status;
+    type Future = std::future::Ready<Result<Self::Response, Status>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Request<pb::WatchHoldsRequest>) -> Self::Future {
+        let (sender, mut holds) = mpsc::unbounded_channel();
+        self.0.hold_streams.send_modify(|streams| streams.push(sender));
+        let holds = stream::poll_fn(move |context| holds.poll_recv(context));
+        std::future::ready(Ok(Response::new(holds.map(Ok).boxed())))
+    }
+}
+
+struct Confirmations(Arc<Story>);
+
+impl Service<Request<pb::ConfirmHoldRequest>> for Confirmations {
+    type Response = Response<pb::ConfirmHoldResponse>;
+    type Error = Status;
+    type Future = std::future::Ready<Result<Self::Response, Status>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<pb::ConfirmHoldRequest>) -> Self::Future {
+        self.0.confirmed.send_modify(|tickets| tickets.push(request.get_ref().ticket));
+        std::future::ready(Ok(Response::new(pb::ConfirmHoldResponse {})))
+    }
+}
 
 impl Service<Request<pb::GetClusterRequest>> for Topology {
     type Response = Response<pb::Cluster>;

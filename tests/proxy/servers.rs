@@ -1,17 +1,11 @@
 //! Servers that speak first, as MySQL does, and say their name.
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
+    sync::watch,
     task::JoinHandle,
     time::timeout,
 };
@@ -19,10 +13,23 @@ use tokio::{
 /// Nothing here takes longer, on a busy machine either.
 pub const SOON: Duration = Duration::from_secs(20);
 
+/// What a server does and has seen.
+#[derive(Default)]
+pub struct State {
+    /// The server sends nothing until this is cleared.
+    pub frozen: bool,
+    /// The server sends error 1040 in place of a greeting.
+    pub full: bool,
+    pub connections: usize,
+    pub requests: usize,
+    /// Connections on which the proxy itself tried to log in.
+    pub logins: usize,
+}
+
 /// One that greets with its name, then repeats each line.
 pub struct Server {
     pub at: SocketAddr,
-    silent: Arc<AtomicBool>,
+    state: Arc<watch::Sender<State>>,
     serving: JoinHandle<()>,
 }
 
@@ -35,32 +42,54 @@ impl Drop for Server {
 impl Server {
     pub async fn start(name: &'static str) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (at, silent) = (socket.local_addr().unwrap(), Arc::new(AtomicBool::new(false)));
-        let frozen = silent.clone();
+        let (at, state) = (socket.local_addr().unwrap(), Arc::<watch::Sender<State>>::default());
+        let shared = state.clone();
         let serving = tokio::spawn(async move {
             loop {
                 let (stream, _) = socket.accept().await.unwrap();
-                tokio::spawn(serve(stream, name, frozen.clone()));
+                tokio::spawn(serve(stream, name, shared.clone()));
             }
         });
-        Self { at, silent, serving }
+        Self { at, state, serving }
     }
 
     /// It accepts connections and says nothing any more.
     pub fn freeze(&self) {
-        self.silent.store(true, Relaxed);
+        self.change(|state| state.frozen = true);
+    }
+
+    pub fn change(&self, change: impl FnOnce(&mut State)) {
+        self.state.send_modify(change);
+    }
+
+    pub fn connections(&self) -> usize {
+        self.state.borrow().connections
+    }
+
+    pub async fn until(&self, what: &str, condition: impl FnMut(&State) -> bool) {
+        timeout(SOON, self.state.subscribe().wait_for(condition)).await.expect(what).unwrap();
     }
 }
 
-async fn serve(mut stream: TcpStream, name: &'static str, silent: Arc<AtomicBool>) {
-    if silent.load(Relaxed) {
-        std::future::pending::<()>().await;
+async fn serve(stream: TcpStream, name: &'static str, state: Arc<watch::Sender<State>>) {
+    let thawed = async || drop(state.subscribe().wait_for(|state| !state.frozen).await);
+    state.send_modify(|state| state.connections += 1);
+    thawed().await;
+    let mut stream = BufReader::new(stream);
+    if state.borrow().full {
+        let _ = stream.write_all(b"\x17\0\0\0\xff\x10\x04Too many connections").await;
+        return;
     }
-    stream.write_all(format!("{name}\n").as_bytes()).await.unwrap();
-    let (read, mut write) = stream.into_split();
-    let mut lines = BufReader::new(read).lines();
-    while let Ok(Some(line)) = lines.next_line().await {
-        let _ = write.write_all(format!("{name} heard {line}\n").as_bytes()).await;
+    let _ = stream.write_all(format!("{name}\n").as_bytes()).await;
+    if stream.fill_buf().await.is_ok_and(|first| String::from_utf8_lossy(first).contains("quorate-proxy-")) {
+        return state.send_modify(|state| state.logins += 1);
+    }
+    let mut line = String::new();
+    while stream.read_line(&mut line).await.is_ok_and(|length| length > 0) {
+        state.send_modify(|state| state.requests += 1);
+        thawed().await;
+        let _ = stream.write_all(format!("{name} heard {}\n", line.trim_end()).as_bytes()).await;
+        line.clear();
     }
 }
 
@@ -80,8 +109,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         String::from_utf8_lossy(&line).trim_end().to_owned()
     }
 
+    pub async fn send(&mut self, line: &str) {
+        let _ = self.0.write_all(format!("{line}\n").as_bytes()).await;
+    }
+
     pub async fn ask(&mut self, question: &str) -> String {
-        let _ = self.0.write_all(format!("{question}\n").as_bytes()).await;
+        self.send(question).await;
         self.hear().await
     }
 }

@@ -3,7 +3,7 @@
 use crate::{
     fake::Fake,
     port::{get, serve, serve_as},
-    world::Log,
+    world::{Log, cluster_id, server},
 };
 
 #[tokio::test]
@@ -17,6 +17,7 @@ async fn one_server_is_the_primary_and_the_others_are_not() {
         ("/primary/orders/db9:3306", 404, "no server db9:3306"),
         ("/primary/ordres/db2:3306", 404, "orders"),
         ("/primary/orders/db2", 404, "HOST:PORT"),
+        ("/primary/orders/db2:3306?max_lag=5s", 400, "no parameters"),
         ("/replica/orders/db2:3306", 503, "the primary"),
         ("/replica/orders/db1:3306?max_lag=5s", 503, ""),
         ("/replica/orders/db3:3306?max_lag=soon", 400, "max_lag"),
@@ -27,6 +28,31 @@ async fn one_server_is_the_primary_and_the_others_are_not() {
         let answer = get(http, path).await;
         assert_eq!(answer.code, code, "{path}: {}", answer.body);
         assert!(answer.body.contains(part), "{path}: {}", answer.body);
+    }
+}
+
+#[tokio::test]
+async fn checks_name_the_epoch_of_a_cluster_that_the_node_knows() {
+    let fake = Fake::leading(Log::after_failover());
+    let (http, _) = serve(&fake, Default::default()).await;
+    for path in ["/primary/orders/db1:3306", "/primary/orders/db9:3306", "/replica/orders/db3:3306"] {
+        assert!(get(http, path).await.head.contains("quorate-epoch: 2"), "{path}");
+    }
+    assert!(!get(http, "/primary/ordres/db2:3306").await.head.contains("quorate-epoch"));
+}
+
+#[tokio::test]
+async fn a_replica_is_no_fresher_than_its_intermediate_source() {
+    // db2 has no lag, db3 has lost its source, and db4 is 12 s behind.
+    for (source, code, part) in
+        [(1, 200, "a replica"), (3, 503, "its source db3:3306"), (4, 503, "12 s behind")]
+    {
+        let mut log = Log::with_orders();
+        let members = &mut log.state.clusters.get_mut(&cluster_id()).unwrap().members;
+        members.get_mut(&server(2)).unwrap().source = Some(server(source));
+        let (http, _) = serve(&Fake::leading(log), Default::default()).await;
+        let answer = get(http, "/replica/orders/db2:3306?max_lag=5s").await;
+        assert!(answer.code == code && answer.body.contains(part), "below db{source}: {}", answer.body);
     }
 }
 
@@ -57,6 +83,10 @@ async fn metrics_are_what_prometheus_reads() {
         "quorate_cluster_primary_epoch{cluster=\"orders\"} 2",
         "quorate_cluster_blocked{cluster=\"orders\"} 1",
         "# TYPE quorate_cluster_problems gauge",
+        "# TYPE quorate_recoveries_ended_total counter",
+        // These exist before the first failover that this process sees.
+        "quorate_recoveries_ended_total{cluster=\"orders\",kind=\"failover\",ending=\"succeeded\"} 0",
+        "quorate_recovery_phase_seconds_bucket{cluster=\"orders\",phase=\"open\",le=\"1\"} 0",
     ] {
         assert!(metrics.body.lines().any(|l| l == line), "{line} is not in\n{}", metrics.body);
     }

@@ -1,0 +1,92 @@
+//! Readers avoid replicas that are full, frozen, dead or stale.
+
+use std::net::SocketAddr;
+
+use quorate::proto::v1 as pb;
+
+use crate::{
+    Proxy, free, led,
+    node::{Node, replica},
+    servers::{Server, connect},
+};
+
+/// Starts a proxy that prefers the datacenter `near`, and returns it with the address of its listener.
+fn start(node: &Node) -> (Proxy, SocketAddr) {
+    let at = free();
+    (Proxy::start(&[node], &["--listen", &format!("{at}=orders:replicas,max-lag=5s,datacenter=near")]), at)
+}
+
+fn near(server: &Server) -> pb::Member {
+    pb::Member { datacenter: "near".to_owned(), ..replica(server.at, 0) }
+}
+
+fn silent(member: pb::Member) -> pb::Member {
+    pb::Member { status: "invalid".to_owned(), live: Some(pb::Live::default()), ..member }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_replica_is_passed_over() {
+    let (first, second, node) =
+        (Server::start("first").await, Server::start("second").await, Node::start().await);
+    let primary = free();
+    node.says(10, 1, primary, vec![near(&first), replica(second.at, 0)]);
+    let (_proxy, at) = start(&node);
+    led(at, "first").await;
+    first.change(|state| state.full = true);
+    assert_eq!(connect(at).await.hear().await, "second");
+    first.change(|state| state.full = false);
+    led(at, "first").await;
+
+    // A server with one connection left for administrators greets a client, and refuses it after the login.
+    let mut full = near(&first);
+    full.live = full.live.map(|live| pb::Live { connections: Some(30), max_connections: Some(30), ..live });
+    node.says(11, 1, primary, vec![full, replica(second.at, 0)]);
+    led(at, "second").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_frozen_replica_delays_only_the_first_reader() {
+    let (first, second, node) =
+        (Server::start("first").await, Server::start("second").await, Node::start().await);
+    node.says(10, 1, free(), vec![near(&first), replica(second.at, 0)]);
+    let (_proxy, at) = start(&node);
+    led(at, "first").await;
+    first.freeze();
+    let before = first.connections();
+    for _ in 0..10 {
+        assert_eq!(connect(at).await.hear().await, "second");
+    }
+    assert!(first.connections() < before + 10, "every reader tried the frozen replica");
+    first.change(|state| state.frozen = false);
+    led(at, "first").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_below_a_stopped_or_lagging_source_gets_no_readers() {
+    let (below, other, node) =
+        (Server::start("below").await, Server::start("other").await, Node::start().await);
+    let (primary, source) = (free(), free());
+    let below = pb::Member { source: source.to_string(), ..near(&below) };
+    let stopped = pb::Member { status: "nonreplicating".to_owned(), ..replica(source, 0) };
+    let (_proxy, at) = start(&node);
+    for (index, unfit) in [(10, stopped), (20, replica(source, 8))] {
+        node.says(index, 1, primary, vec![replica(source, 0), below.clone(), replica(other.at, 0)]);
+        led(at, "below").await;
+        node.says(index + 1, 1, primary, vec![unfit, below.clone(), replica(other.at, 0)]);
+        led(at, "other").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connections_are_closed_only_if_neither_the_node_nor_the_proxy_reaches_the_replica() {
+    let (dead, alive, node) =
+        (Server::start("dead").await, Server::start("alive").await, Node::start().await);
+    let primary = free();
+    node.says(10, 1, primary, vec![near(&dead), near(&alive)]);
+    let (_proxy, at) = start(&node);
+    let (mut on_dead, mut on_alive) = (led(at, "dead").await, led(at, "alive").await);
+    dead.freeze();
+    node.says(11, 1, primary, vec![silent(near(&dead)), silent(near(&alive))]);
+    assert_eq!(on_dead.hear().await, "");
+    assert_eq!(on_alive.ask("hello").await, "alive heard hello");
+}

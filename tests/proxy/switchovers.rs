@@ -1,0 +1,67 @@
+//! Clients are held before a switchover's fence, and connected to the candidate before it is published.
+
+use std::net::SocketAddr;
+
+use crate::{
+    Proxy, WAITING, counts, free, led,
+    node::Node,
+    servers::{Server, connect},
+};
+
+/// Longer than any test runs.
+const NEVER_MS: u64 = 600_000;
+
+/// Starts a proxy for this primary, and returns it with the addresses of its listener and its HTTP port.
+fn start(node: &Node, primary: &Server) -> (Proxy, SocketAddr, SocketAddr) {
+    node.says(10, 1, primary.at, vec![]);
+    let (at, http) = (free(), free());
+    (Proxy::start(&[node], &["--listen", &format!("{at}=orders"), "--http", &http.to_string()]), at, http)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_reaches_the_old_primary_after_the_hold_is_confirmed() {
+    let (old, new, node) = (Server::start("old").await, Server::start("new").await, Node::start().await);
+    let (_proxy, at, http) = start(&node, &old);
+    let (mut idle, mut busy) = (led(at, "old").await, led(at, "old").await);
+    old.freeze();
+    busy.send("running").await;
+    old.until("the request arrives", |state| state.requests == 1).await;
+
+    node.holds(11, NEVER_MS).await;
+    old.change(|state| state.frozen = false);
+    assert_eq!(idle.ask("too late").await, "");
+    assert_eq!(busy.hear().await, "old heard running", "a running statement is answered");
+    assert_eq!(busy.ask("too late").await, "");
+    let mut waiting = connect(at).await;
+    counts(http, WAITING, "1").await;
+
+    node.tells(12, "decided", Some(new.at));
+    new.until("the candidate is connected to in advance", |state| state.connections == 1).await;
+    counts(http, WAITING, "1").await;
+    node.says(13, 2, new.at, vec![]);
+    node.tells(13, "published", Some(new.at));
+    assert_eq!(waiting.hear().await, "new");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_wait_until_an_undone_switchover_has_ended() {
+    let (old, node) = (Server::start("old").await, Node::start().await);
+    let (_proxy, at, http) = start(&node, &old);
+    led(at, "old").await;
+    node.holds(11, NEVER_MS).await;
+    node.tells(12, "undoing", Some(old.at));
+    let mut waiting = connect(at).await;
+    counts(http, WAITING, "1").await;
+    node.tells(13, "recovery_ended", None);
+    assert_eq!(waiting.hear().await, "old");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hold_expires_when_the_nodes_are_lost() {
+    let (old, node) = (Server::start("old").await, Node::start().await);
+    let (_proxy, at, _) = start(&node, &old);
+    led(at, "old").await;
+    node.holds(11, 300).await;
+    drop(node);
+    assert_eq!(led(at, "old").await.ask("hello").await, "old heard hello");
+}
