@@ -53,7 +53,6 @@ impl Leader {
     /// Reports a failure that a majority agrees on, once, even if `gate` refuses the failover.
     ///
     /// Downtime and maintenance announce the failure, and in an observed cluster another tool runs the hooks.
-    #[allow(dead_code)]
     pub(super) fn on_failure_agreed(&mut self, cluster: &Cluster, code: Code, gate: Option<&Refusal>) {
         let is_expected = gate.is_some()
             && self.tools.read(|state| {
@@ -79,7 +78,6 @@ impl Leader {
     }
 
     /// Forgets a failure that has ended, so that the next one runs all hooks again.
-    #[allow(dead_code)]
     pub(super) fn on_failure_over(&mut self, id: &ClusterId) {
         match self.consents.0.get_mut(id) {
             Some(run) if run.running.is_some() => {}
