@@ -12,7 +12,7 @@ use crate::wire::pem;
 /// The failure of one attempt to deliver an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeliveryError {
-    /// One sentence, without secrets.
+    /// The error in one sentence, without secrets.
     pub why: String,
     /// Whether the same request would be rejected again.
     pub is_permanent: bool,
