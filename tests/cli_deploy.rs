@@ -97,3 +97,39 @@ fn the_unit_starts_the_program_with_arguments_it_knows() {
         assert!(!said.contains("Unknown") && !said.contains("Failed to parse"), "{said}");
     }
 }
+
+/// Runs the VIP hook with stand-ins for `ip` and `ssh` that only record their arguments.
+#[test]
+fn the_vip_hook_removes_the_address_everywhere_before_it_adds_it() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let folder = tempfile::tempdir().unwrap();
+    let calls = folder.path().join("calls");
+    let ssh =
+        format!("#!/bin/sh\nshift 12; echo \"$1 ${{2##*; }}\" >> {calls:?}\n[ $1 != dead ] || exit 255\n");
+    for (name, script) in [("ssh", ssh.as_str()), ("ip", "#!/bin/sh\n"), ("getent", "#!/bin/sh\n")] {
+        fs::write(folder.path().join(name), script).unwrap();
+        fs::set_permissions(folder.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let run = |successor: &str| {
+        let mut hook = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/hooks/move-vip"));
+        hook.args(["10.0.0.9/24", "eth0"]).env("PATH", format!("{}:/usr/bin:/bin", folder.path().display()));
+        hook.env("ORC_FAILED_HOST", "dead").env("ORC_REPLICA_HOSTS", "new:3306,other:3306");
+        hook.env("ORC_SUCCESSOR_HOST", successor).output().unwrap().status.success()
+    };
+    assert!(run("new"));
+    let text = fs::read_to_string(&calls).unwrap();
+    let mut lines: Vec<&str> = text.lines().collect();
+    assert!(
+        lines.pop().unwrap().starts_with("new $as_root ip address replace 10.0.0.9/24 dev eth0"),
+        "{text}"
+    );
+    lines.sort_unstable();
+    let hosts: Vec<&str> = lines
+        .iter()
+        .filter(|line| line.contains("address del"))
+        .map(|line| line.split(' ').next().unwrap())
+        .collect();
+    assert_eq!(hosts, ["dead", "other"], "{text}");
+    assert!(!run("dead"), "a new primary that is unreachable must be retried");
+    assert!(shipped("hooks/quorate-vip.conf").contains("AF_NETLINK"));
+}

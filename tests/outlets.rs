@@ -1,6 +1,10 @@
 //! Who is told of a new primary, as the real programs take it: etcd, Consul, and whoever is POSTed to.
 #![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
 
+#[path = "outlets/definitions.rs"]
+mod definitions;
+#[path = "outlets/mock.rs"]
+mod mock;
 #[path = "live/ports.rs"]
 mod ports;
 

@@ -190,6 +190,9 @@ impl TlsMaterial {
             }
         };
         roots.add_parsable_certificates(trusted);
+        if roots.is_empty() {
+            return Err("the CA file holds no certificate".into());
+        }
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let builder = builder.with_root_certificates(roots);

@@ -60,6 +60,7 @@ fn a_node_is_ready_when_it_has_caught_up_and_lives_while_its_loops_answer() {
     let alone = ear.until("WATCHDOG=1");
     assert!(!alone.iter().any(|words| words.contains("READY")), "there is no majority: {alone:?}");
     ear.until("STATUS=not ready: ");
+    ear.until("\nEXTEND_TIMEOUT_USEC=");
     group.nodes[0].start();
     ear.until("READY=1\nSTATUS=caught up with its group");
 
@@ -71,4 +72,41 @@ fn a_node_is_ready_when_it_has_caught_up_and_lives_while_its_loops_answer() {
     assert!(began.elapsed() >= Duration::from_millis(900));
     group.nodes[2].signal("CONT");
     ear.until("WATCHDOG=1");
+}
+
+#[test]
+fn sighup_reloads_commands_and_roles_and_a_broken_file_changes_nothing() {
+    let group = Group::of(1, None);
+    group.init();
+    group.wait_for_leader();
+    let node = &group.nodes[0];
+    let original = std::fs::read_to_string(node.config()).unwrap();
+    let reload = |text: String, logged: &str| {
+        let before = node.log().matches(logged).count();
+        std::fs::write(node.config(), text).unwrap();
+        node.signal("HUP");
+        until(logged, || node.log().matches(logged).count() > before);
+    };
+    let set_sink = || {
+        group.at(1, &["policy", "set", r#"sinks={"a": {"to": {"command": "note"}, "events": ["policy"]}}"#])
+    };
+    let warned = set_sink();
+    assert!(
+        warned.code == 0 && warned.err.contains("node 1: sink `a` names command `note`"),
+        "{}",
+        warned.err
+    );
+
+    let marker = node.folder.join("noted");
+    let with_command = format!("commands.note = ['/bin/sh', '-c', ': > $0', {marker:?}]\n{original}");
+    reload(with_command.clone(), "was reloaded");
+    reload(format!("commands.note = ['relative']\n{original}"), "was not reloaded");
+    let quiet = set_sink();
+    assert_eq!((quiet.code, quiet.err.as_str()), (0, ""));
+    assert_eq!(group.at(1, &["policy", "set", "lag_s=11"]).code, 0);
+    until("the command has run", || marker.exists());
+
+    reload(format!("{with_command}\n[rights]\nadmins = ['someone']\nviewers = ['*']\n"), "was reloaded");
+    assert_ne!(group.at(1, &["policy", "set", "lag_s=12"]).code, 0);
+    assert_eq!(group.at(1, &["policy", "get"]).code, 0);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{orchestrator::Names, *};
 use crate::{
-    core::{replicated::recovery::Decision, replicated::recovery::Revoked, samples},
+    core::{replicated::EventKind, replicated::recovery::Decision, replicated::recovery::Revoked, samples},
     model::{gtid::GtidSet, server::Flavor},
 };
 
@@ -104,4 +104,56 @@ fn kinds_that_there_are_none_of_are_named() {
     assert_eq!(check(&sink("recovery_ended")), Ok(()));
     let said = check(&sink("publishd")).unwrap_err();
     assert!(said.contains("`publishd` for `pager`") && said.contains("published"), "{said}");
+}
+
+fn sink(json: serde_json::Value) -> Sink {
+    serde_json::from_value(json).unwrap()
+}
+
+#[test]
+fn events_are_selected_by_kind_and_outcome() {
+    let (mut state, mut entry) = published();
+    entry.kind = EventKind::RecoveryEnded;
+    for (ending, kinds, outcome, is_selected) in [
+        (Ending::Succeeded, "failover", "succeeded", true),
+        (Ending::Succeeded, "failover", "failed", false),
+        (Ending::Succeeded, "switchover", "succeeded", false),
+        (Ending::Cancelled, "failover", "failed", true),
+        (Ending::Failed, "failover", "succeeded", false),
+    ] {
+        state.recoveries.get_mut(&40).unwrap().ending = Some(ending);
+        let selection = serde_json::json!({"to": {"command": "x"}, "events": ["recovery_ended"], "kinds": [kinds], "outcome": outcome});
+        assert_eq!(state.concerns(&sink(selection), &entry), is_selected, "{ending:?} {kinds} {outcome}");
+    }
+}
+
+#[test]
+fn a_selection_that_never_matches_is_refused() {
+    for selection in [
+        serde_json::json!({"to": {"command": "x"}, "outcome": "failed"}),
+        serde_json::json!({"to": {"command": "x"}, "kinds": ["detection"]}),
+        serde_json::json!({"to": {"store": "x"}, "kinds": ["failover"]}),
+        serde_json::json!({"to": {"hooks": [{"command": "x", "events": ["alert"]}]}}),
+    ] {
+        assert!(check(&[("a".to_owned(), sink(selection.clone()))].into()).is_err(), "{selection}");
+    }
+}
+
+#[test]
+fn a_newer_primary_supersedes_what_is_retried() {
+    let (mut state, entry) = published();
+    state.audit.push_back(entry.clone());
+    let retried =
+        Recipient { sink: sink(serde_json::json!({"to": {"command": "x"}})), on_failure: OnFailure::Retry };
+    let once = Recipient { on_failure: OnFailure::Continue, ..retried.clone() };
+    let superseded = |state: &State| {
+        [(&retried, false), (&retried, true), (&once, false)]
+            .map(|(recipient, has_failed)| is_superseded(state, recipient, entry.id(), has_failed))
+    };
+    state.clusters.values_mut().for_each(|cluster| cluster.epoch = 2);
+    assert_eq!(superseded(&state), [false, false, false]);
+    state.clusters.values_mut().for_each(|cluster| cluster.epoch = 3);
+    assert_eq!(superseded(&state), [false, true, false]);
+    state.audit.push_back(AuditEntry { index: 50, recovery: Some(48), ..entry.clone() });
+    assert_eq!(superseded(&state), [true, true, false]);
 }

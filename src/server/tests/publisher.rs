@@ -12,13 +12,14 @@ use super::world::{ME, World};
 use crate::{
     core::{
         publish::Next,
-        replicated::{Change, EventKind},
+        replicated::{Change, EventKind, state::FEATURE_LEVEL},
     },
     model::{
         policy::Policy,
         server::ClusterId,
-        sinks::{EventId, Sink},
+        sinks::{EventId, Primary, Sink},
     },
+    publish::DeliveryError,
     server::{
         publisher::{Tell, publish},
         tools::Tools,
@@ -42,8 +43,29 @@ impl Tell for Ears {
         self.0.lock().unwrap().push((name.to_owned(), next.id));
         match name {
             "hangs" => future::pending().boxed(),
+            "no-policy" if next.event.kind == "policy" => {
+                future::ready(Err("exit status: 1".to_owned())).boxed()
+            }
             "fails" => future::ready(Err("exit status: 1".to_owned())).boxed(),
             _ => future::ready(Ok(())).boxed(),
+        }
+    }
+
+    fn deliver(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), DeliveryError>> {
+        let rejected = DeliveryError::from("HTTP 4xx".to_owned());
+        let error = match sink.to.name() {
+            "rejects" => Some(DeliveryError { is_permanent: true, ..rejected }),
+            "throttles" => Some(DeliveryError { retry_after: Some(Duration::from_secs(30)), ..rejected }),
+            _ => None,
+        };
+        self.tell(sink, next).map(|result| error.map_or(result.map_err(DeliveryError::from), Err)).boxed()
+    }
+
+    fn keep(&self, sink: &Sink, _primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
+        self.0.lock().unwrap().push((sink.to.name().to_owned(), EventId::default()));
+        match sink.to.name() {
+            "hangs" => future::pending().boxed(),
+            _ => future::ready(Err("permission denied".to_owned())).boxed(),
         }
     }
 }
@@ -116,4 +138,106 @@ async fn the_next_leader_tells_what_the_last_one_had_not() {
     world.leads_in(4);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(ears.heard("hears"), [event, event, meanwhile]);
+}
+
+fn begin_with(sink: serde_json::Value) -> (Arc<World>, Arc<Ears>) {
+    let world = World::new();
+    world.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
+    let sinks = [("sink".to_owned(), serde_json::from_value(sink).unwrap())].into();
+    world.commit(Change::SetPolicy { version: 1, policy: Box::new(Policy { sinks, ..Policy::default() }) });
+    let ears = Arc::new(Ears::default());
+    publish(Tools::new(world.ports()), ears.clone());
+    (world, ears)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_list_runs_in_order_and_only_the_hook_that_failed_is_retried() {
+    for (on_failure, expected) in [
+        ("continue", &["first", "fails", "last"][..]),
+        ("stop", &["first", "fails"]),
+        ("retry", &["first", "fails", "fails", "fails", "fails"]),
+    ] {
+        let hooks = serde_json::json!([
+            {"command": "first"},
+            {"command": "other", "outcome": "failed"},
+            {"command": "fails", "on_failure": on_failure, "events": ["published"]},
+            {"command": "last"},
+        ]);
+        let (world, ears) = begin_with(serde_json::json!({"to": {"hooks": hooks}}));
+        news(&world);
+        sleep(Duration::from_secs(10)).await;
+        let run: Vec<String> = ears.0.lock().unwrap().iter().map(|(name, _)| name.clone()).collect();
+        assert_eq!(run, expected);
+        assert_eq!(untold(&world), ["sink"], "{on_failure}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_event_of_the_group_is_a_problem_and_holds_up_no_cluster() {
+    let (world, ears) =
+        begin_with(serde_json::json!({"to": {"command": "no-policy"}, "events": ["policy", "published"]}));
+    world.commit(Change::Note {
+        kind: EventKind::Policy,
+        cluster: None,
+        server: None,
+        text: "changed".into(),
+    });
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(untold(&world), ["sink"]);
+    let published = news(&world);
+    sleep(Duration::from_secs(1)).await;
+    // The next leader retries the older event, and does not repeat the newer one.
+    world.leads_in(2);
+    sleep(Duration::from_secs(1)).await;
+    let heard = ears.heard("no-policy");
+    assert_eq!(heard.iter().filter(|event| **event == published).count(), 1, "{heard:?}");
+    assert_eq!(heard.last(), heard.first());
+    assert_eq!(untold(&world), ["sink"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_event_is_not_retried_and_is_a_problem_for_an_hour() {
+    let (world, ears) = begin_with(serde_json::json!({"to": {"webhook": "rejects"}}));
+    let event = news(&world);
+    sleep(Duration::from_secs(3_000)).await;
+    assert_eq!((ears.heard("rejects"), untold(&world).len()), (vec![event], 1));
+    sleep(Duration::from_secs(1_000)).await;
+    assert!(untold(&world).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_after_is_honoured() {
+    let (world, ears) = begin_with(serde_json::json!({"to": {"webhook": "throttles"}}));
+    news(&world);
+    sleep(Duration::from_secs(29)).await;
+    assert_eq!((ears.heard("throttles").len(), untold(&world).len()), (1, 1));
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(ears.heard("throttles").len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_primary_does_not_wait_for_a_sweep_that_hangs() {
+    let (world, ears) = begin_with(serde_json::json!({"to": {"store": "hangs"}}));
+    sleep(Duration::from_secs(1)).await;
+    news(&world);
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(ears.heard("hangs").len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_fails_only_in_the_sweep_is_a_problem() {
+    let (world, _) = begin_with(serde_json::json!({"to": {"store": "fails"}}));
+    sleep(Duration::from_secs(6)).await;
+    assert_eq!(untold(&world), ["sink"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_that_hangs_holds_up_only_its_own_cluster() {
+    let (world, ears) = begin_with(serde_json::json!({"to": {"hooks": [{"command": "hangs"}]}}));
+    let first = news(&world);
+    news(&world);
+    let cluster = Some(ClusterId("other".into()));
+    world.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text: String::new() });
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(ears.heard("hangs"), [first, first + 2]);
 }

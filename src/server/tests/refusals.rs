@@ -131,3 +131,49 @@ async fn whoever_is_asked_first_may_veto_and_silence_has_its_answer() {
         assert_eq!(vetoed, usize::from(!begins), "{refusals:?}");
     }
 }
+
+impl Told {
+    fn with_pre_hooks(said: Option<Said>) -> Self {
+        let told = Self::new();
+        let hooks = serde_json::json!([
+            {"command": "first"},
+            {"command": "planned", "kinds": ["switchover"]},
+            {"command": "fence"},
+            {"command": "detected", "kinds": ["detection"], "timeout_ms": 50},
+        ]);
+        let policy =
+            Box::new(Policy { pre_hooks: serde_json::from_value(hooks).unwrap(), ..Policy::default() });
+        told.night.world.commit(Change::SetPolicy { version: 1, policy });
+        *told.night.world.says.lock().unwrap() = said;
+        told
+    }
+
+    fn hooks_run(&self) -> Vec<String> {
+        self.night.world.hooks_run.lock().unwrap().clone()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pre_hooks_run_in_order_and_a_veto_or_a_running_hook_holds_the_failover() {
+    for (said, run, begins) in [
+        (Some(Said::Yes), &["detected", "first", "fence"][..], true),
+        (Some(Said::No("exit status: 1".into())), &["detected", "first"], false),
+        (None, &["detected", "first"], false),
+    ] {
+        let mut told = Told::with_pre_hooks(said);
+        told.said_again().await;
+        assert_eq!(told.hooks_run(), run);
+        assert_eq!(told.night.world.running().is_some(), begins);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn detection_hooks_run_once_per_failure_even_with_recoveries_off() {
+    let mut told = Told::with_pre_hooks(Some(Said::Yes));
+    told.automatic(false);
+    told.said_again().await;
+    assert_eq!(told.hooks_run(), ["detected"]);
+    told.both_say(Finding::Healthy).await;
+    told.said_again().await;
+    assert_eq!(told.hooks_run(), ["detected", "detected"]);
+}

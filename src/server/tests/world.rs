@@ -72,6 +72,8 @@ pub struct World {
     suspended_ms: AtomicU64,
     /// What is said by whoever is asked; nothing, for ever, without it.
     pub says: Mutex<Option<Said>>,
+    /// The commands that were run as pre-hooks, in order.
+    pub hooks_run: Mutex<Vec<String>>,
 }
 
 impl World {
@@ -99,6 +101,7 @@ impl World {
             began: Instant::now(),
             suspended_ms: AtomicU64::new(0),
             says: Mutex::new(None),
+            hooks_run: Mutex::default(),
         };
         world.leads_in(1);
         Arc::new(world)
@@ -499,7 +502,8 @@ impl Host for World {
         Box::pin(tokio::time::sleep(pause))
     }
 
-    fn ask(&self, _program: &str, _question: Next) -> BoxFuture<'static, Said> {
+    fn ask(&self, program: &str, _question: Next) -> BoxFuture<'static, Said> {
+        lock(&self.hooks_run).push(program.to_owned());
         match lock(&self.says).clone() {
             Some(said) => Box::pin(std::future::ready(said)),
             None => Box::pin(std::future::pending()),
