@@ -1,3 +1,5 @@
+//! Tests of how shell commands are recognised. tests/hook_quoting.rs runs bound scripts in real shells.
+
 use super::*;
 
 #[test]
