@@ -85,8 +85,8 @@ async fn fail_over(stage: &mut Stage<'_>) -> Result<()> {
     let (old, banned) = (stage.primary(), banned(stage)?);
     let topology = wait::every(INTERVAL, "every server to have its alias", SOON, async || {
         let topology = stage.group.json(&["topology", &old.address()]).await.ok()?;
-        let is_named = |member: &Value| member["tags"].get("quorate:alias").is_some();
-        topology["members"].as_array()?.iter().all(is_named).then_some(topology)
+        let named = topology["tree"].to_string().matches("quorate:alias").count();
+        (named == stage.topology.servers.len()).then_some(topology)
     })
     .await?;
     let cluster = topology["cluster"].as_str().context("the cluster has no id")?;
