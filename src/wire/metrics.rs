@@ -38,8 +38,7 @@ impl Scrape {
 
     /// Adds one series of a counter, whose name ends in `_total`.
     pub fn counter(&mut self, name: &'static str, help: &'static str, labels: &[Label<'_>], value: u64) {
-        // The library appends the suffix.
-        self.add(name.trim_end_matches("_total"), help, labels, ConstCounter::new(value));
+        self.add(name, help, labels, ConstCounter::new(value));
     }
 
     /// Adds one series of a histogram.
@@ -79,6 +78,8 @@ impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         for (name, Family { help, series }) in &self.0 {
             let Some(first) = series.first() else { continue };
+            // The library appends this suffix to the name of a counter.
+            let name = name.trim_end_matches("_total");
             let mut family = encoder.encode_descriptor(name, help, None, first.value.metric_type())?;
             for Series { labels, value } in series {
                 value.encode(family.encode_family(labels)?)?;
