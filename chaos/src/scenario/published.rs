@@ -44,7 +44,9 @@ async fn haproxy_without_nodes(stage: &mut Stage<'_>) -> Result<()> {
     reads_go_to_replicas(stage, &haproxy).await?;
     let leader = stage.group.leader().await?;
     let follower = stage.group.node(leader % 3 + 1);
+    stage.mark_fault();
     follower.signal(Signal::STOP)?;
+    stage.fault_is_in_place();
     expect_service(stage, &haproxy, &behind, "one node was frozen").await?;
     stage.group.kill_all().await?;
     expect_service(stage, &haproxy, &behind, "all nodes were stopped").await?;
