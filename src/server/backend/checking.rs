@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
+use tokio::time::Instant;
 
 use super::NodeBackend;
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
             Code,
             checks::{self, Check, grants},
             members::server::{Presence, Server},
+            observation::AttemptEnd,
             problem::View,
         },
         plan::marks,
@@ -21,13 +23,15 @@ use crate::{
     },
     model::server::{ClusterId, ServerId},
     proto::v1::{CheckRequest, topology_client::TopologyClient},
-    server::discovery,
+    server::{discovery, observer::Seen},
 };
 
 /// Bound of trying one server; another node is waited for a little longer.
 const WITHIN: Duration = Duration::from_secs(5);
 /// The longest wait for this node to apply what the leader has committed.
 const CATCH_UP: Duration = Duration::from_secs(1);
+/// How long a check waits for the first inventory of a server.
+const INVENTORY_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// A sync that takes longer holds up each commit of the group, microseconds.
 const SYNC_MAX_US: u64 = 20_000;
 
@@ -92,7 +96,7 @@ impl NodeBackend {
         let me = self.raft.node_id();
         let tried =
             join_all(meant.iter().map(|member| self.tools.ports.servers.inspect(&member.address))).await;
-        let mut seen = self.observer.look(cluster.id.clone()).await.unwrap_or_default();
+        let mut seen = self.observe_with_settings(cluster, meant).await;
         for (member, tried) in meant.iter().zip(&tried) {
             if let (Ok(Some(access)), Some(seen)) = (tried, seen.observations.get_mut(&member.server)) {
                 seen.access = Some(access.clone());
@@ -140,6 +144,25 @@ impl NodeBackend {
         }
         findings.extend(self.disk());
         findings
+    }
+
+    /// Returns this node's observations. Just after a discovery it first waits for the servers' settings, which only an inventory reads.
+    async fn observe_with_settings(&self, cluster: &Cluster, meant: &[&Member]) -> Seen {
+        let deadline = Instant::now() + INVENTORY_TIMEOUT;
+        loop {
+            let seen = self.observer.look(cluster.id.clone()).await.unwrap_or_default();
+            let is_pending = |member: &&Member| {
+                let Some(observation) = seen.observations.get(&member.server) else { return true };
+                let has_settings = observation.facts.as_ref().is_some_and(|facts| facts.durability.is_some());
+                let has_failed =
+                    observation.last_attempt.as_ref().is_some_and(|(_, end)| *end != AttemptEnd::Answered);
+                !has_settings && !has_failed && !member.is_binlog_server()
+            };
+            if !meant.iter().any(is_pending) || Instant::now() >= deadline {
+                return seen;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     /// What lacks a grant that a failover needs is not adopted: it would look well, and nobody could be promoted. Said at the first
