@@ -216,7 +216,9 @@ async fn passwords_in_statements(stage: &Stage, flavor: Flavor) {
     let domain = if flavor == Flavor::MariaDb { "SET gtid_domain_id=9; " } else { "" };
     primary.sql(&format!("{domain}CREATE USER 'report'@'%' IDENTIFIED BY '{OTHER}'")).await;
     shows(&["problems"], "1396");
-    stage.look_around();
+    for command in ["topology", "plan"] {
+        stage.at(1, &[command, ALIAS, "--json"]);
+    }
 }
 
 /// The stream as it comes over the wire, from the beginning to an acknowledgement.
