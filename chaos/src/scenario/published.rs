@@ -55,6 +55,7 @@ async fn haproxy_without_nodes(stage: &mut Stage<'_>) -> Result<()> {
     }
     stage.group.wait_ready().await?;
     stage.group.wait_settled(&stage.primary().address(), stage.topology.servers.len()).await?;
+    stage.await_nothing(Duration::from_secs(1)).await?;
     expect_no_errors(stage, &behind, "the nodes started again");
     Ok(())
 }
