@@ -234,11 +234,6 @@ impl State {
             let (server, by) = ("cluster".into(), format!("operation {} ({})", operation.id, operation.wish));
             return Some(Refusal::Held { server, by });
         }
-        if kind == Kind::Switchover
-            && let Some(refusal) = self.locks.keys().find_map(|server| self.lock_refusal(cluster, server))
-        {
-            return Some(refusal);
-        }
         let holder = cluster.slot.and_then(|id| self.recoveries.get(&id))?;
         if holder.undoing() && kind != Kind::Switchover {
             return None;
@@ -248,6 +243,12 @@ impl State {
         }
         let what = if holder.kind == Kind::Switchover { "switchover" } else { "recovery" };
         Some(Refusal::SlotHeld { what: what.into(), id: holder.id })
+    }
+
+    /// Returns the maintenance lock that refuses a switchover. A lock never holds back a failover.
+    pub fn start_lock_refusal(&self, cluster: &Cluster, kind: Kind) -> Option<Refusal> {
+        let mut locked = self.locks.keys().filter(|_| kind == Kind::Switchover);
+        locked.find_map(|server| self.lock_refusal(cluster, server))
     }
 
     /// The anti-flapping block that stands against a failover of this class, automatic or forced.

@@ -173,6 +173,7 @@ impl NodeBackend {
     /// What would refuse it now, besides the choice itself.
     fn gates(&self, state: &State, cluster: &Cluster, wish: &RoleChange) -> Vec<Refusal> {
         let mut refusals: Vec<Refusal> = state.slot_refusal(cluster, wish.kind).into_iter().collect();
+        refusals.extend(state.start_lock_refusal(cluster, wish.kind));
         if wish.kind == Kind::Switchover {
             return refusals;
         }

@@ -69,3 +69,28 @@ impl State {
         servers.find_map(|server| self.lock_refusal(cluster, server)).map_or(Ok(()), Err)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::{
+            replicated::Kind,
+            samples::{self, id},
+            structure::Pause,
+        },
+        model::server::Flavor,
+    };
+
+    #[test]
+    fn a_lock_refuses_a_switchover_but_no_step_of_a_failover() {
+        let cluster = samples::cluster(Flavor::MySql, 3);
+        let mut state =
+            State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..State::default() };
+        let pause = Pause { by: "t".into(), why: "t".into(), until_ms: 60_000 };
+        state.locks.insert(id(2), ServerLock { id: 1, pause });
+        assert!(state.start_lock_refusal(&cluster, Kind::Switchover).is_some());
+        assert_eq!(state.start_lock_refusal(&cluster, Kind::Failover), None);
+        assert_eq!(state.witness_allowed(&cluster, 0), None);
+    }
+}

@@ -165,7 +165,9 @@ impl State {
     }
 
     fn check_slot(&self, cluster: &Cluster, start: &StartRecovery) -> Result<(), Refusal> {
-        self.slot_refusal(cluster, start.kind).map_or(Ok(()), Err)
+        self.slot_refusal(cluster, start.kind)
+            .or_else(|| self.start_lock_refusal(cluster, start.kind))
+            .map_or(Ok(()), Err)
     }
 
     fn check_not_paused(&self, cluster: &Cluster, start: &StartRecovery) -> Result<(), Refusal> {
