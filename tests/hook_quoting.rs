@@ -51,3 +51,10 @@ fn a_second_shell_gets_nothing_to_evaluate() {
         assert!(output.starts_with("a _b_ _c_ ___6_7__ __echo 42_"), "{script}: {output}");
     }
 }
+
+#[test]
+fn values_reach_a_shell_whose_environment_was_cleared() {
+    let script = bind("printf %s {v}", |_| Some(VALUE.to_owned())).self_contained();
+    let output = Command::new("/bin/sh").env_clear().args(["-c", &script]).output().unwrap();
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), VALUE);
+}

@@ -23,13 +23,34 @@ pub struct Bound {
 /// Returns the index of the script in a command line such as `/bin/bash -ec SCRIPT` or `/usr/bin/sudo sh -c SCRIPT`.
 pub fn script_index(words: &[String]) -> Option<usize> {
     (0..words.len()).filter(|at| is_shell(&words[*at])).find_map(|shell| {
-        let flag = (shell + 1..words.len()).find(|at| is_command_flag(&words[*at]))?;
         let is_option = |at: &usize| {
             words[*at].starts_with(['-', '+'])
-                || words[at - 1].starts_with('-') && words[at - 1].ends_with('o')
+                || words[at - 1].starts_with(['-', '+']) && words[at - 1].ends_with(['o', 'O'])
         };
-        (flag + 1..words.len()).find(|at| !is_option(at))
+        // Without `-c` the first operand is a file, and the flags after it are that file's own.
+        let operand = (shell + 1..words.len()).find(|at| !is_option(at))?;
+        words[shell + 1..operand].iter().any(|word| is_command_flag(word)).then_some(operand)
     })
+}
+
+/// Returns whether a command line has another shell parse its arguments, as `ssh HOST COMMAND` and `su -c COMMAND` do.
+pub fn forwards_to_shell(words: &[String]) -> bool {
+    let before_script = &words[..script_index(words).unwrap_or(words.len())];
+    before_script.iter().any(|word| EVALUATORS.contains(&base_name(word)))
+}
+
+/// Replaces the characters that mean something to a shell by `_`.
+pub fn sanitize(value: &str) -> String {
+    value.chars().map(|c| if c.is_alphanumeric() || INERT.contains(c) { c } else { '_' }).collect()
+}
+
+impl Bound {
+    /// Returns a script that sets its variables itself, for a shell behind a program that clears the environment, such as `sudo`.
+    pub fn self_contained(&self) -> String {
+        let assign =
+            |(name, value): &(String, String)| format!("{name}='{}'; ", value.replace('\'', "'\\''"));
+        self.variables.iter().map(assign).collect::<String>() + &self.script
+    }
 }
 
 /// Returns whether a program, with or without its directory, is a shell whose quoting is known here.
@@ -284,8 +305,7 @@ impl Binder<'_> {
             }
         });
         if self.bound.variables.iter().all(|(known, _)| *known != variable) {
-            let is_kept = |c: char| c != '\0' && (!self.sanitize || c.is_alphanumeric() || INERT.contains(c));
-            let value = value.chars().map(|c| if is_kept(c) { c } else { '_' }).collect();
+            let value = if self.sanitize { sanitize(&value) } else { value.replace('\0', "_") };
             self.bound.variables.push((variable, value));
         }
         true

@@ -11,6 +11,7 @@ fn the_script_of_a_shell_is_found() {
         ("/bin/bash -c -o pipefail script", Some(4)),
         ("/usr/bin/sudo -n bash -c script", Some(4)),
         ("/bin/bash /etc/hook.sh argument", None),
+        ("/bin/bash /etc/hook.sh -c cluster", None),
         ("/usr/bin/notify -c channel", None),
     ] {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
@@ -29,5 +30,19 @@ fn a_second_evaluation_is_recognised() {
         ("/etc/hook.sh '{a}' >> /tmp/log", false),
     ] {
         assert_eq!(evaluates_again(script), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_command_that_forwards_its_arguments_to_a_shell_is_recognised() {
+    for (line, expected) in [
+        ("/usr/bin/ssh lb1 repoint", true),
+        ("/usr/bin/sudo su -c repoint", true),
+        ("/usr/bin/ssh lb1 sh -c repoint", true),
+        ("/usr/bin/sudo bash -c ssh", false),
+        ("/etc/hook.sh argument", false),
+    ] {
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        assert_eq!(forwards_to_shell(&words), expected, "{line}");
     }
 }

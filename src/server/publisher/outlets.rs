@@ -122,14 +122,20 @@ impl Endpoints {
         let Next { event, names, .. } = &next;
         let mut environment: Vec<(String, String)> =
             names.environment().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let script = shell::script_index(words);
+        let (script, is_forwarded) = (shell::script_index(words), shell::forwards_to_shell(words));
         let mut arguments = Vec::new();
         for (index, word) in words.iter().enumerate().skip(1) {
-            if script == Some(index) {
+            if is_forwarded {
+                arguments.push(names.fill(word, shell::sanitize));
+            } else if script == Some(index) {
                 // A shell would execute a value that is pasted into its script, so the script refers to variables instead.
                 let bound = shell::bind(word, |name| names.value(name).map(str::to_owned));
+                arguments.push(if shell::is_shell(path) {
+                    bound.script.clone()
+                } else {
+                    bound.self_contained()
+                });
                 environment.extend(bound.variables);
-                arguments.push(bound.script);
             } else {
                 arguments.push(names.fill(word, str::to_owned));
             }
