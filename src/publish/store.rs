@@ -215,7 +215,8 @@ impl Store {
     }
 
     fn root(&self, primary: &Primary) -> String {
-        let separator = if self.prefix.is_empty() || self.prefix.ends_with('/') { "" } else { "/" };
+        // A prefix such as `mysql/primary-` brings its own separator.
+        let separator = if self.prefix.ends_with(char::is_alphanumeric) { "/" } else { "" };
         let root = format!("{}{separator}{}", self.prefix, primary.cluster);
         match self.kind {
             // Consul's keys cannot start with a slash.
