@@ -33,6 +33,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The same for its feature level. The nodes of a new group may still be connecting.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
+/// If pre-hooks take longer than this, the reason for the repair is checked again, milliseconds.
+const SLOW_HOOKS_MS: u64 = 500;
 /// How many servers run an operator's query at a time.
 const QUERIES_AT_ONCE: usize = 16;
 
@@ -62,10 +64,7 @@ impl Worker {
 
     pub async fn perform(&self, cluster: Option<&ClusterId>, task: Task) -> Outcome {
         match task {
-            Task::Propose(change) => match pre_hooks::before(&self.tools, self.term, &change).await {
-                Ok(()) => self.propose(change).await,
-                Err(refusal) => refusal.into(),
-            },
+            Task::Propose(change) => self.propose_after_hooks(change).await,
             Task::Switchover(start) => self.switch_over(start).await,
             Task::Run { warrant, step, timeout_ms, then } => {
                 self.run(cluster, warrant, step, Duration::from_millis(timeout_ms), then).await
@@ -88,6 +87,28 @@ impl Worker {
             Task::AskLevels => Outcome::Answered(self.ask_levels().await),
             Task::Fail(why) => Outcome::Failed(why),
         }
+    }
+
+    async fn propose_after_hooks(&self, change: Change) -> Outcome {
+        let began_ms = self.tools.now_ms();
+        if let Err(refusal) = pre_hooks::before(&self.tools, self.term, &change).await {
+            return refusal.into();
+        }
+        // While slow hooks ran, the dead source may have returned, or an operator may have disabled recoveries.
+        if let Change::StartOperation(start) = &change
+            && self.tools.now_ms().saturating_sub(began_ms) > SLOW_HOOKS_MS
+        {
+            let seen = self.observer.ailing(start.cluster.clone()).await.unwrap_or_default();
+            let is_enabled = self.tools.read(|state| {
+                state.clusters.get(&start.cluster).is_some_and(|cluster| state.repairs_sources(cluster))
+            });
+            if !is_enabled
+                || !start.agreed.iter().all(|agreed| seen.contains(&(agreed.code, agreed.subject.clone())))
+            {
+                return Outcome::Postponed;
+            }
+        }
+        self.propose(change).await
     }
 
     pub async fn propose(&self, change: Change) -> Outcome {
