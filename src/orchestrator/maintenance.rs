@@ -12,6 +12,9 @@ use super::{
 };
 use crate::proto::v1 as pb;
 
+/// Until every node supports locks, a maintenance is a downtime whose reason starts with this.
+const DOWNTIME_PREFIX: &str = "maintenance: ";
+
 /// Answers these endpoints; returns `None` for others.
 pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
     let (word, parts) = asked.route();
@@ -30,7 +33,14 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
 }
 
 async fn locks(group: &dyn Group) -> Result<Vec<pb::ServerLock>, Failed> {
-    Ok(ask(group, pb::GetSettingsRequest::default()).await?.locks)
+    let pb::Settings { mut locks, downtimes, .. } = ask(group, pb::GetSettingsRequest::default()).await?;
+    // Such a downtime is listed with the id 0, which no lock has.
+    locks.extend(downtimes.into_iter().filter_map(|downtime| {
+        let mut pause = downtime.pause?;
+        pause.why = pause.why.strip_prefix(DOWNTIME_PREFIX)?.to_owned();
+        Some(pb::ServerLock { address: downtime.address, pause: Some(pause), ..Default::default() })
+    }));
+    Ok(locks)
 }
 
 /// Returns a server's address and its lock.
@@ -53,11 +63,24 @@ async fn begin(
     let for_ms = duration_ms(duration)?;
     let address = fleet::server(group, host, port).await?.address().to_owned();
     let (server, by, why) = (address.clone(), by.to_owned(), why.to_owned());
-    ask(group, pb::SetServerLockRequest { server, for_ms, why, by, ..Default::default() }).await?;
+    let request = pb::SetServerLockRequest { server, for_ms, why, by, ..Default::default() };
+    match ask(group, request.clone()).await {
+        Err(failed) if ["FEATURE_LEVEL", "UNIMPLEMENTED"].contains(&failed.reason.as_str()) => {
+            let pb::SetServerLockRequest { server, why, by, .. } = request;
+            let why = format!("{DOWNTIME_PREFIX}{why}");
+            ask(group, pb::SetDowntimeRequest { server, for_ms, why, by, ..Default::default() }).await?;
+        }
+        result => drop(result?),
+    }
     Answer::done(format!("Maintenance begun: {address}"), key(&address))
 }
 
 async fn end(group: &dyn Group, lock: pb::ServerLock) -> Result<(), Failed> {
+    if lock.id == 0 {
+        return ask(group, pb::SetDowntimeRequest { server: lock.address, ..Default::default() })
+            .await
+            .map(drop);
+    }
     ask(group, pb::SetServerLockRequest { server: lock.address, lock: lock.id, ..Default::default() })
         .await
         .map(drop)
