@@ -9,6 +9,14 @@ use protox::prost_reflect::prost_types::{FileDescriptorSet, method_options::Idem
 
 /// The package that clients use.
 const PUBLIC_PACKAGE: &str = "quorate.v1";
+/// Methods that were added to a released service. Programs that implement its server trait must compile without them.
+const ADDED_METHODS: [(&str, &str); 5] = [
+    ("quorate.node.v1", "hold_clients"),
+    (PUBLIC_PACKAGE, "get_binlog_positions"),
+    (PUBLIC_PACKAGE, "get_cluster_policy"),
+    (PUBLIC_PACKAGE, "set_cluster_policy"),
+    (PUBLIC_PACKAGE, "set_server_lock"),
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
@@ -24,7 +32,22 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .emit_rerun_if_changed(false)
         .include_file("quorate.rs")
         .compile_fds(descriptors)?;
+    for (package, method) in ADDED_METHODS {
+        add_default_body(&out.join(format!("{package}.rs")), method)?;
+    }
     Ok(())
+}
+
+/// Gives a method of a generated server trait a default body, which answers UNIMPLEMENTED.
+fn add_default_body(file: &Path, method: &str) -> Result<(), Box<dyn std::error::Error>> {
+    let mut code = fs::read_to_string(file)?;
+    // The client's method of the same name is `pub`.
+    let start =
+        code.find(&format!("  async fn {method}(")).ok_or(format!("no server trait has `{method}`"))?;
+    let end = start + code[start..].find(';').ok_or("the declaration does not end")?;
+    let body = format!(" {{ drop(request); Err(tonic::Status::unimplemented({method:?})) }}");
+    code.replace_range(end..=end, &body);
+    Ok(fs::write(file, code)?)
 }
 
 /// Returns the source of the `Rpc` implementations and of the table `EFFECTS`.
