@@ -20,6 +20,8 @@ use crate::{
 const POSTPONE_MS: u64 = 200;
 /// The attempts for a subject are forgotten when the rule has not applied to it for this long after its backoff ended.
 const FORGET_AFTER_MS: u64 = 5_000;
+/// The most causes that are reported for one subject, in case the text of a failure keeps changing.
+const CAUSES_MAX: usize = 5;
 
 /// The reconciler's memory.
 #[derive(Debug, Default)]
@@ -49,7 +51,8 @@ impl Memory {
         (self.clusters.values().flat_map(|(history, _)| &history.unreachable).collect(), &mut self.group)
     }
 
-    /// Records how an intent ended. Returns the failure if it is the first one for this subject.
+    /// Records how an intent ended. Returns the failure if it is the first one for this subject, or if the situation has changed and
+    /// the failure has a cause that was not reported yet.
     pub fn finish(&mut self, key: &Key, outcome: Outcome, now_ms: u64) -> Option<Failure> {
         let attempts = match &key.cluster {
             Some(id) => &mut self.clusters.get_mut(id)?.1,
@@ -70,7 +73,9 @@ impl Memory {
             },
             Outcome::Failed(why) => {
                 attempt.back_off(pacing, now_ms);
-                let is_news = !std::mem::replace(&mut attempt.is_reported, true);
+                let is_first = !std::mem::replace(&mut attempt.has_failed, true);
+                let is_news =
+                    is_first && attempt.reported.len() < CAUSES_MAX && attempt.reported.insert(why.clone());
                 return is_news.then(|| Failure {
                     report: pacing.report,
                     text: format!("cannot {}: {why}", pacing.name),
@@ -96,7 +101,10 @@ struct Attempt {
     response: Option<Response>,
     count: u32,
     not_before_ms: u64,
-    is_reported: bool,
+    /// Whether an attempt for this version has failed.
+    has_failed: bool,
+    /// The causes that were reported, for any version.
+    reported: BTreeSet<String>,
 }
 
 impl Attempt {
@@ -139,7 +147,8 @@ impl Attempts {
             }
             if attempt.version != version {
                 // A repair that was refused for a cause that remains is not reported again.
-                *attempt = Attempt { version, is_reported: attempt.is_reported, ..Attempt::default() };
+                let reported = std::mem::take(&mut attempt.reported);
+                *attempt = Attempt { version, reported, ..Attempt::default() };
             }
             attempt.period_ms = period_ms;
             let has_lasted =

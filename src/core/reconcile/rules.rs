@@ -38,7 +38,7 @@ impl Finding {
     }
 }
 
-/// Where the first failure of a rule for a subject is reported. Later ones are not reported.
+/// Where the failure of a rule is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Report {
     /// In the node's log, as information.

@@ -44,6 +44,23 @@ fn a_refused_repair_backs_off_and_is_reported_once() {
 }
 
 #[test]
+fn another_cause_is_reported_once_the_situation_has_changed() {
+    let (mut world, mut memory) = (without_semi_sync(), Memory::default());
+    let mut fail = |world: &mut World, now_ms: u64, why: &str| {
+        world.observations.values_mut().for_each(|seen| seen.answered_ms = Some(now_ms));
+        let intents = reconcile(&world.state, &world.view(now_ms), &mut memory);
+        let intent = intents.iter().find(|intent| intent.key.rule == RESTORE).unwrap();
+        memory.finish(&intent.key, Outcome::Failed(why.into()), now_ms).is_some()
+    };
+    assert!(fail(&mut world, NOW_MS, "first"));
+    assert!(!fail(&mut world, NOW_MS + 2_000, "second"), "nothing has changed");
+    world.restart(2);
+    assert!(!fail(&mut world, NOW_MS + 2_100, "first"), "the cause is the same");
+    world.restart(3);
+    assert!(fail(&mut world, NOW_MS + 2_200, "second"));
+}
+
+#[test]
 fn a_repair_that_does_not_help_backs_off_too() {
     assert_eq!(
         attempts(&mut without_semi_sync(), RESTORE, 10_000, Some(Outcome::Done)),
