@@ -3,7 +3,7 @@
 //! A connection must bring a request within [`FIRST_REQUEST`] of its being accepted, TLS and HTTP/2 handshakes included,
 //! and must take what is sent to it: one that takes nothing for [`TAKES_NOTHING`] is closed. Where there is no room, a
 //! newcomer gets the place of the one that has brought nothing for longest, if that had [`GRACE`]; else it is closed at
-//! once: nobody is let wait. Event streams may hold only a part of the connections ([`Guests::open_stream`]).
+//! once, without waiting. Event streams may hold only a part of the connections ([`Guests::open_stream`]).
 
 mod streams;
 

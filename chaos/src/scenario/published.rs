@@ -104,7 +104,7 @@ async fn start_writing(stage: &Stage<'_>) -> Result<(Haproxy, Behind)> {
     Ok((haproxy, behind))
 }
 
-/// An application that nobody tells anything, and that waits for ever: HAProxy must cut off what talks to the old primary.
+/// The application has no timeout and gets no notification, so HAProxy must close its connections to the old primary.
 async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
     let (haproxy, behind) = start_writing(stage).await?;
     match stage.record.variant.as_str() {

@@ -148,7 +148,7 @@ impl Entry {
         compared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
-    /// Somebody who is logged in on this host has a name, unless what they hold here speaks for others. A system account has a name
+    /// A user who is logged in on this host is authenticated, unless the caller acts for others. A system account is authenticated
     /// only if a rule lists it.
     async fn account(&self, signs: &Signs) -> Option<Name> {
         let (from, to) = signs.from.filter(|_| !signs.by_proxy && !signs.is_proxy())?;
@@ -159,7 +159,7 @@ impl Entry {
 }
 
 impl Signs {
-    /// Whether somebody who was refused has not said who they are, and could. Whoever sits at this host's browser is asked, too.
+    /// Returns whether a refused caller has not logged in yet and could. This includes a browser on this host.
     fn may_say_more(&self, grant: &Grant) -> bool {
         match grant.name {
             None => true,
@@ -168,7 +168,7 @@ impl Signs {
         }
     }
 
-    /// Whether it comes from somebody whose word is taken for who asks.
+    /// Returns whether the request comes from a proxy that is trusted to name the user.
     fn is_proxy(&self) -> bool {
         let address = self.from.map(|(from, _)| from.ip().to_canonical().to_string());
         let known = |name: &Option<String>| {

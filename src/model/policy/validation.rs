@@ -75,7 +75,7 @@ impl Policy {
             .try_for_each(|(key, result)| result.map_err(|why| format!("policy key `{key}` {why}")))
     }
 
-    /// Upper bounds: whoever adds such a value to a time gets a time.
+    /// Checks the upper bounds, so that adding a value to a timestamp cannot overflow.
     fn check_most(&self) -> Result<(), String> {
         let within = |key: &str, value: u64, most: u64| match value <= most {
             true => Ok(()),

@@ -108,9 +108,8 @@ fn lost_its_tail(world: &World, primary: ServerNo) -> bool {
     server.spec.sync_binlog == 0 && world.fleet.servers().iter().any(more)
 }
 
-/// It waits for more acknowledgements than there are replicas left to give them (the others are set aside, or were left
-/// behind), and a person builds replicas or lowers the number. Not where one that is in
-/// service follows another server, unless it was set up so.
+/// Returns whether the primary waits for more acknowledgements than its replicas in service can give, which only an operator
+/// can fix. Returns `false` if a replica in service replicates from another server and was not set up that way.
 fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     let (state, server) = (&world.group.state, world.fleet.server(primary));
     let Some(cluster) = state.clusters.values().next() else { return false };
