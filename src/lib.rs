@@ -25,7 +25,7 @@ pub mod web;
 pub mod wire;
 
 /// What is generated from `proto/`, one module a package (`proto::raft::v1`, ...).
-#[allow(missing_docs, clippy::all)]
+#[allow(clippy::all)]
 pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/quorate.rs"));
     include!(concat!(env!("OUT_DIR"), "/rpcs.rs"));
