@@ -210,11 +210,18 @@ async fn passwords_in_statements(stage: &Stage, flavor: Flavor) {
     if flavor == Flavor::MySql {
         replica.sql("SET GLOBAL super_read_only=OFF").await;
     }
-    replica.sql(&format!("CREATE USER 'report'@'%' IDENTIFIED BY '{OTHER}'")).await;
+    // On MariaDB each statement has a GTID domain of its own. An errant transaction in the primary's domain would
+    // stop the applier with error 1950 at the next probe write, before the statement under test arrives.
+    let create_user = |domain: u32| {
+        let set_domain = match flavor {
+            Flavor::MariaDb => format!("SET gtid_domain_id={domain}; "),
+            Flavor::MySql => String::new(),
+        };
+        format!("{set_domain}CREATE USER 'report'@'%' IDENTIFIED BY '{OTHER}'")
+    };
+    replica.sql(&create_user(8)).await;
     shows(&["errant", &address], "CREATE USER");
-    // In a domain of its own, so that MariaDB fails on the statement and not on the order of GTIDs.
-    let domain = if flavor == Flavor::MariaDb { "SET gtid_domain_id=9; " } else { "" };
-    primary.sql(&format!("{domain}CREATE USER 'report'@'%' IDENTIFIED BY '{OTHER}'")).await;
+    primary.sql(&create_user(9)).await;
     shows(&["problems"], "1396");
     for command in ["topology", "plan"] {
         stage.at(1, &[command, ALIAS, "--json"]);
