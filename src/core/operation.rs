@@ -1,5 +1,5 @@
-//! What changes servers, from its permission to its end. A promotion is a machine of its own; all else is a [`sequence`] under a
-//! [`warrant`].
+//! Operations that change servers. A failover or switchover is run by the state machine in [`promotion`]. All
+//! other work is a [`sequence`] of steps, each of which needs a valid authorization ([`warrant`]).
 
 pub mod promotion;
 pub mod sequence;

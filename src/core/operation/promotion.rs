@@ -1,21 +1,16 @@
-//! The life of a recovery or switchover: state and event to state and effects. Sans-IO: the driver runs steps,
-//! proposes commands and reports back; time comes in as monotonic milliseconds.
+//! The state machine of a failover or switchover. It does no I/O: the driver feeds it [`Event`]s and the
+//! monotonic time, and carries out the [`Effect`]s that it returns.
 //!
 //! ```text
-//! failover    Revoke ─► Decide ─► Drain ─► [Ackers] ─► Commit ─► Promote ─► Publish ─► Repoint ─► Finish
-//! switchover  Fence ──► Decide ─► Drain ─► [Ackers] ─► Commit ─► ...                              │
-//!     └──────────┴────────┴──────────┴─────────┴──► Undo ─► Finish (cancelled)                    └─► over
+//!                 ┌─► Revoke (failover) ──┐
+//! New ─► [Clear] ─┤                       ├─► Decide ─► Drain ─► [Ackers] ─┐
+//!                 └─► Fence (switchover) ─┘               ▲                │
+//!                         TakeBack: read-only again,      │                │
+//!                         and nothing was written there   │                │
+//!                      ┌──────────┬───────────┬───────────┘                │
+//!                ┌─► Commit ─► Writable ─► [Verify] ─► Publish ─► Repoint ─┼─► Finish ─► Over
+//!                └─────────────────────────────────────────────────────────┘
 //! ```
-//! A candidate that does not drain in time may be passed over for the next one, by a new decision, within `Drain`. A
-//! candidate that lacks what another replica holds fetches it there, also within `Drain` (`catch_up`).
-//! `Commit` proposes the intent and, in parallel, detaches the candidate; both must be done before `Promote` makes it
-//! writable. Up to there everything is undone when it cannot go on; after it, it goes forward, or back to `Drain` once the
-//! candidate was seen closed with nothing written there (`opening`). `Undo` lasts as long as a fence of the old primary may
-//! still land there (`undo`).
-//!
-//! Order of barriers (P5): revoke (and in parallel the fence from every node, done or unknown by a short deadline),
-//! decide on sets read after it, drain, ackers, writable, verify, publish, re-point. No stage starts before the one
-//! above it ended; the tests try.
 
 mod ackers;
 mod advance;
