@@ -7,6 +7,7 @@ pub mod boot;
 pub mod civil;
 pub mod claim;
 pub mod commits;
+pub mod duration;
 pub mod facts;
 pub mod filters;
 pub mod grants;
