@@ -1,5 +1,6 @@
-//! The gRPC API `quorate.v1`: services over a [`backend::Backend`], errors with reasons, forwarding to the leader,
-//! health and reflection. It translates, routes and words; what may be done is judged by `core`.
+//! The gRPC API `quorate.v1`: the services over a [`backend::Backend`], errors with machine-readable reasons,
+//! forwarding to the leader, health and reflection. This module converts, routes and formats; `core` decides
+//! what is allowed.
 
 mod arrange;
 pub mod backend;
@@ -26,7 +27,7 @@ pub use self::{
     listener::{Beside, Limits, ListenError, bind, serve, serve_reloadable, tell_where},
     status::{DOMAIN, ErrorInfo, error_info},
 };
-/// PEM files of the client port.
+/// The PEM files of the client port.
 pub use crate::wire::Files as ClientTls;
 
 use std::sync::Arc;
@@ -42,9 +43,9 @@ use crate::proto::v1::{
 };
 use crate::rights::SharedRules;
 
-/// Longest request that is read.
+/// The maximum size of a request.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// Longest answer that is sent.
+/// The maximum size of a response.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 macro_rules! mount {
@@ -57,8 +58,8 @@ macro_rules! mount {
     )* };
 }
 
-/// The client services for the node port, where peers pass their clients' calls on: `gate` lets members of the group
-/// in only.
+/// Returns the client services for the node port, to which other nodes forward their clients' calls. `gate`
+/// admits only members of the group.
 pub fn peer_routes<G>(backend: Arc<dyn Backend>, gate: G) -> Routes
 where
     G: Interceptor + Clone + Send + Sync + 'static,
@@ -72,7 +73,7 @@ where
     Routes::from(limited.into_axum_router().layer(InterceptorLayer::new(gate)))
 }
 
-/// The client services, for the client port.
+/// Returns the client services for the client port.
 fn routes(backend: Arc<dyn Backend>, applied: watch::Receiver<u64>, rules: SharedRules) -> Routes {
     mounted(Dispatcher { backend, applied, port: Port::Clients, rules: Some(rules) })
 }

@@ -1,4 +1,4 @@
-//! Service `Arrange`: wishes, and the operations that carry them out.
+//! The `Arrange` service: requests to change a topology or a server, and the operations that carry them out.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -30,21 +30,20 @@ use crate::{
     },
 };
 
-/// Held from a plan to its commit, so that the next plan knows of it: two that each leave enough ackers may leave none together.
+/// Held from planning an operation until it is committed, so that the next plan takes it into account. Two
+/// plans that each leave enough semi-sync replicas could leave none when combined.
 static PLANNING: Mutex<()> = Mutex::const_new(());
 
 /// How long a request waits for a running automatic repair of its cluster.
 const REPAIR_WAIT_MS: u32 = 1_000;
-/// How often the servers are read if automatic repairs keep outdating the reading.
+/// The maximum number of times that the servers are read if automatic repairs keep outdating the result.
 const READ_ATTEMPTS: u32 = 2;
 
-/// The most servers whose binlog positions are read in one call, and how long each is waited for.
+/// The maximum number of servers whose binlog positions are read in one call, and the timeout for each.
 const POSITIONS_MAX: usize = 100;
 const POSITION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The service.
 pub struct Arrange {
-    /// Where its calls arrive.
     pub dispatcher: Dispatcher,
 }
 
@@ -62,12 +61,12 @@ async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb
         Some(Outcome::Refused(refusal)) => return Err(refused(&refusal)),
         _ => {}
     }
-    let wish = input.wish.ok_or_else(|| bad_field("wish", "say what is wished"))?;
-    let (cluster, ask) = dispatcher.look(|state| Names::of(state).ask(wish))?;
+    let requested = input.wish.ok_or_else(|| bad_field("wish", "is required"))?;
+    let (cluster, request) = dispatcher.look(|state| Names::of(state).ask(requested))?;
     let reading = read(&dispatcher, &cluster).await?;
-    let _turn = PLANNING.lock().await;
+    let _planning = PLANNING.lock().await;
     let (start, notes) =
-        dispatcher.look(|state| wish::start(state, &reading, &ask)).map_err(|why| refused(&why))?;
+        dispatcher.look(|state| wish::start(state, &reading, &request)).map_err(|why| refused(&why))?;
     let as_planned = pb::Operation { notes, ..dispatcher.look(|state| planned(state, &start)) };
     if start.stages.is_empty() {
         return Ok(as_planned);
@@ -133,7 +132,7 @@ fn want(want: pb::arrange_request::tend::Want) -> Result<Want, Status> {
     })
 }
 
-/// Checks an optional text that ends up in the audit trail.
+/// Validates an optional text that ends up in the audit log.
 fn plain_text(field: &str, text: String) -> Result<String, Status> {
     if !text.is_empty() {
         check_words(field, &text, "is blank")?;
@@ -141,7 +140,7 @@ fn plain_text(field: &str, text: String) -> Result<String, Status> {
     Ok(text)
 }
 
-/// Resolves names; all of a wish belong to one cluster.
+/// Resolves the server names of a request and checks that they all belong to one cluster.
 struct Names<'a> {
     state: &'a State,
     cluster: Option<&'a ClusterId>,
@@ -153,11 +152,11 @@ impl<'a> Names<'a> {
     }
 
     fn ask(mut self, wish: Wish) -> Result<(ClusterId, Resolved), Status> {
-        let ask = match wish {
+        let request = match wish {
             Wish::Tend(tend) => {
                 let server = self.server(&tend.server)?;
-                let asked = tend.want.ok_or_else(|| bad_field("want", "say what it is to do"))?;
-                return Ok((self.cluster()?, Resolved::Tend(server, want(asked)?)));
+                let action = tend.want.ok_or_else(|| bad_field("want", "is required"))?;
+                return Ok((self.cluster()?, Resolved::Tend(server, want(action)?)));
             }
             Wish::Below(below) => {
                 Ask::Below { servers: self.servers(&below.servers)?, target: self.server(&below.target)? }
@@ -187,15 +186,15 @@ impl<'a> Names<'a> {
                 if !tree.cluster.is_empty() {
                     self.cluster = Some(&found(self.state.find_cluster(&tree.cluster))?.id);
                 }
-                let each = tree.edges.iter().map(|e| Ok((self.server(&e.server)?, self.server(&e.source)?)));
-                Ask::Tree { edges: each.collect::<Result<_, Status>>()? }
+                let edges = tree.edges.iter().map(|e| Ok((self.server(&e.server)?, self.server(&e.source)?)));
+                Ask::Tree { edges: edges.collect::<Result<_, Status>>()? }
             }
         };
-        Ok((self.cluster()?, Resolved::Edges(ask)))
+        Ok((self.cluster()?, Resolved::Edges(request)))
     }
 
     fn cluster(&self) -> Result<ClusterId, Status> {
-        self.cluster.cloned().ok_or_else(|| bad_field("wish", "names no server"))
+        self.cluster.cloned().ok_or_else(|| bad_field("wish", "must name at least one server"))
     }
 
     fn servers(&mut self, names: &[String]) -> Result<Vec<ServerId>, Status> {
@@ -216,7 +215,7 @@ impl<'a> Names<'a> {
 fn check_length(names: usize) -> Result<(), Status> {
     match (1..=LIST_MAX as usize).contains(&names) {
         true => Ok(()),
-        false => Err(bad_field("wish", format!("names 1 to {LIST_MAX} servers, not {names}"))),
+        false => Err(bad_field("wish", format!("must name 1 to {LIST_MAX} servers, not {names}"))),
     }
 }
 
@@ -224,8 +223,12 @@ fn operation_of(dispatcher: &Dispatcher, id: u64) -> Result<pb::Operation, Statu
     dispatcher.look(|state| match state.operations.get(&id) {
         Some(found) => Ok(operation(state, found)),
         None => {
-            let near = state.operations.keys().rev().take(3).map(u64::to_string).collect();
-            Err(refused(&Refusal::Unknown { what: "operation".into(), name: id.to_string(), near }))
+            let suggestions = state.operations.keys().rev().take(3).map(u64::to_string).collect();
+            Err(refused(&Refusal::Unknown {
+                what: "operation".into(),
+                name: id.to_string(),
+                near: suggestions,
+            }))
         }
     })
 }
@@ -254,21 +257,21 @@ async fn list_errant(
     })?;
     let facts = dispatcher.backend.facts(&cluster.id).await;
     let primary = cluster.primary.as_ref().and_then(|primary| facts.get(primary));
-    let (Some(primary), Some(own)) = (primary, facts.get(&member.server)) else {
-        let why = format!("{} or the primary does not answer", member.address);
+    let (Some(primary), Some(server_facts)) = (primary, facts.get(&member.server)) else {
+        let why = format!("{} or its primary is not responding", member.address);
         return Err(refused(&Refusal::Invalid(why)));
     };
-    let set = arrange::rules::errant(own, primary);
-    let told = match set.is_empty() {
+    let set = arrange::rules::errant(server_facts, primary);
+    let binlog_entries = match set.is_empty() {
         true => Ok(Vec::new()),
-        false => dispatcher.backend.trail(&member.address, own.executed.clone(), set.clone()).await,
+        false => dispatcher.backend.trail(&member.address, server_facts.executed.clone(), set.clone()).await,
     };
     let written_on = |server_id: u32| {
         let writer = cluster.members.values().find(|member| member.identity.server_id == server_id);
         writer.map(|member| member.address.to_string()).unwrap_or_default()
     };
-    let unread = told.as_ref().err().cloned().unwrap_or_default();
-    let transactions = told.unwrap_or_default().into_iter().map(|written| Transaction {
+    let unread = binlog_entries.as_ref().err().cloned().unwrap_or_default();
+    let transactions = binlog_entries.unwrap_or_default().into_iter().map(|written| Transaction {
         gtid: written.gtid,
         time_unix_ms: u64::from(written.at_s) * 1_000,
         server_id: written.server_id,
@@ -314,10 +317,10 @@ async fn wait_operation(
     dispatcher: Dispatcher,
     input: pb::WaitOperationRequest,
 ) -> Result<pb::Operation, Status> {
-    let news = |state: &State| {
+    let has_progress = |state: &State| {
         let found = state.operations.get(&input.operation);
         found.is_some_and(|o| o.course.ended() || o.steps.len() > input.steps as usize)
     };
-    lists::wait(&dispatcher, input.timeout_ms, news).await?;
+    lists::wait(&dispatcher, input.timeout_ms, has_progress).await?;
     operation_of(&dispatcher, input.operation)
 }

@@ -1,7 +1,8 @@
-//! What the API needs from the node it speaks for. `src/server` implements it; the tests of the API have a fake.
+//! The interface between the API and the node that it runs on. The daemon implements it, and the API's tests
+//! use a fake.
 //!
-//! Nothing here decides: names are resolved, refusals are worded and calls are forwarded by the API; what may be done
-//! is judged by `core`, and done by whoever implements this.
+//! The API resolves names, formats refusals and forwards calls. `core` decides what is allowed, and the
+//! implementation of this interface carries it out.
 
 mod group;
 
@@ -39,49 +40,46 @@ use crate::{
 
 pub use self::group::{GroupChange, GroupView, NodeRole, NodeView, Program, StateHash};
 
-/// Why a call has no answer of the kind that was asked for.
+/// The error of a backend call.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Failure {
-    /// It was judged and refused; nothing was changed.
+    /// The request was refused, and nothing was changed.
     #[error("{0}")]
     Refused(Refusal),
-    /// Not done: another node leads, or none that this one knows.
+    /// Nothing was done, because this node is not the leader.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Who is, as far as this node knows.
+        /// The leader, if this node knows it.
         leader: Option<u64>,
     },
-    /// Not done: no majority of the nodes answers.
-    #[error("no majority of the nodes answers")]
+    /// Nothing was done, because a majority of the nodes is not reachable.
+    #[error("no quorum: a majority of the nodes is not reachable")]
     NoQuorum,
-    /// Proposed; it may take effect now, later or never.
-    #[error("its fate is unknown: {0}")]
+    /// The change was proposed, and may take effect now, later or never.
+    #[error("the outcome is unknown: {0}")]
     Unknown(String),
     /// A part of the request took effect and the rest failed. The text says which, and what to do.
     #[error("{0}")]
     Incomplete(String),
-    /// A server cannot be used as asked.
+    /// A database server cannot be used as requested.
     #[error("{address}: {why}")]
     Server {
-        /// What is the matter.
         trouble: ServerTrouble,
-        /// Which server.
         address: Address,
-        /// What was seen and what to do, in one sentence; never a secret.
+        /// One sentence that says what was observed and what to do. It never contains a secret.
         why: String,
     },
-    /// The group of nodes cannot be changed as asked.
+    /// The Raft group cannot be changed as requested.
     #[error("{why}")]
     Group {
-        /// What is the matter.
         trouble: GroupTrouble,
-        /// In one sentence.
+        /// One sentence that explains the error.
         why: String,
     },
-    /// This version cannot do it.
-    #[error("{0} is not done by this version")]
+    /// This version does not support the request.
+    #[error("{0} is not supported by this version")]
     NotYet(&'static str),
-    /// Our own mistake.
+    /// A bug in Quorate.
     #[error("{0}")]
     Internal(String),
 }
@@ -92,160 +90,153 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// What is the matter with a server.
+/// The reason why a database server cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerTrouble {
-    /// No connection.
+    /// The connection failed.
     Unreachable,
-    /// Wrong password, or a grant is missing.
+    /// The password is wrong, or a privilege is missing.
     LoginFailed,
-    /// What answers is no MySQL or MariaDB server, or of a version that is not spoken.
+    /// The peer is not a MySQL or MariaDB server, or its version is not supported.
     NotAServer,
     /// Two servers of one topology have the same `server_id` or `server_uuid`.
     DuplicateId,
-    /// Servers replicate in a ring.
+    /// The servers form a replication loop.
     Loop,
 }
 
-/// What is the matter with a change of the group.
+/// The reason why the Raft group cannot be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupTrouble {
-    /// A second `init`.
+    /// `init` has already been run.
     AlreadyInitialised,
-    /// No `init` yet.
+    /// `init` has not been run yet.
     NotInitialised,
-    /// The asked node is a member no more: removed, wiped or replaced.
+    /// This node is no longer a member: it was removed, wiped or replaced.
     NotAMember,
-    /// A named node does not answer.
+    /// A node that the request names does not respond.
     Unreachable,
-    /// Another node answers there, or one of another group.
+    /// The address belongs to a different node, or to a node of another group.
     OtherNode,
-    /// No such node.
+    /// The group has no such node.
     UnknownNode,
-    /// It would not be safe now.
+    /// The change would not be safe at the moment.
     Refused,
-    /// Another change is under way.
+    /// Another membership change is in progress.
     Busy,
 }
 
-/// What this node sees of one server.
+/// This node's latest probe results for one server.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LiveServer {
-    /// Facts of its last answer, and their age in milliseconds.
+    /// The facts from the last successful probe, and their age in milliseconds.
     pub facts: Option<(ServerFacts, u64)>,
-    /// How the last attempt ended, and how long ago in milliseconds.
+    /// The result of the last probe, and its age in milliseconds.
     pub last_attempt: Option<(AttemptEnd, u64)>,
 }
 
-/// Something wrong with a cluster.
+/// A problem of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProblemView {
-    /// Code.
     pub code: Code,
-    /// Class.
     pub class: Class,
-    /// Severity.
     pub severity: Severity,
-    /// What is done about it by itself: `replace_primary`, `move_replicas`, `adjust_ackers`, `open_primary` or `nothing`.
+    /// The automatic repair: `replace_primary`, `move_replicas`, `adjust_ackers`, `open_primary` or
+    /// `nothing`.
     pub repair: &'static str,
-    /// What orchestrator calls it, where it knows it.
+    /// Orchestrator's name for the problem, if it has one.
     pub orchestrator: Option<&'static str>,
-    /// The server it is about.
+    /// The affected server.
     pub server: Option<ServerId>,
-    /// One sentence.
+    /// A one-sentence description.
     pub text: String,
-    /// Nodes that see it.
+    /// The nodes that observe the problem.
     pub nodes: Vec<u64>,
 }
 
-/// The age of a verdict whose age only the leader knows.
+/// The age that a follower reports for a verdict, because only the leader knows the real age.
 pub const UNKNOWN_AGE: u64 = u64::MAX;
 
-/// What a discovery is asked for.
+/// A request to discover a replication topology.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DiscoverWish {
     /// Any server of the topology.
     pub address: Address,
-    /// Name for a new cluster.
+    /// The name to give a new cluster.
     pub alias: Option<String>,
-    /// Look and tell, commit nothing.
+    /// Report the result without committing it.
     pub dry_run: bool,
-    /// Adopt it though another group of nodes has it in its care.
+    /// Adopt the cluster even if its ownership marker names another Quorate group.
     pub take_over: bool,
-    /// Who asks.
+    /// The caller, for the audit log.
     pub by: String,
     /// The client's request id.
     pub request_id: Option<String>,
 }
 
-/// What a discovery found.
+/// The result of a discovery.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Discovered {
-    /// The cluster, adopted or to be adopted.
+    /// The cluster that was adopted, or that would be in a dry run.
     pub cluster: ClusterId,
-    /// Its alias.
     pub alias: Option<String>,
-    /// It was not known before.
+    /// Whether the cluster was unknown before.
     pub adopted: bool,
-    /// Its primary, if exactly one was found.
+    /// The primary, if exactly one was found.
     pub primary: Option<ServerId>,
-    /// Its members.
     pub members: Vec<Member>,
-    /// What a person should look at.
+    /// Findings that an operator should check.
     pub warnings: Vec<String>,
-    /// Log index of the adoption or change; 0 when nothing was committed.
+    /// The log index of the adoption or change, or 0 if nothing was committed.
     pub index: u64,
 }
 
-/// A role change that is asked for, or asked about.
+/// A request to plan or start a change of primary.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RoleChange {
-    /// `Failover`: what would happen if the primary died now; only for plans.
+    /// `Failover` is valid only for plans, and shows what would happen if the primary died now.
     pub kind: Kind,
-    /// Whose primary.
     pub cluster: ClusterId,
-    /// Wished candidate.
+    /// The requested candidate.
     pub to: Option<ServerId>,
-    /// Rules waived by name.
+    /// The safety rules that the caller has explicitly waived.
     pub waived: Vec<Waiver>,
-    /// Whether writers may be killed.
+    /// Whether sessions that are writing may be killed.
     pub kill_writers: bool,
 }
 
-/// What would happen.
+/// The plan for a change of primary.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlanView {
-    /// The old primary.
     pub old_primary: ServerId,
-    /// Who would be promoted.
+    /// The server that would be promoted.
     pub candidate: Option<ServerId>,
-    /// Every member with why or why not.
+    /// Every member, with the reason why it was or was not chosen.
     pub considered: Vec<Considered>,
-    /// What would be lost, as far as is known now.
+    /// The transactions that would be lost, as far as is known now.
     pub lost: Option<GtidSet>,
-    /// Stages in order; the steps of one stage run side by side.
+    /// The stages in order. The steps of one stage run in parallel.
     pub stages: Vec<(String, Vec<Step>)>,
-    /// What would refuse it now.
+    /// The reasons why the change would be refused now.
     pub refused_by: Vec<Refusal>,
-    /// What else a person should know.
     pub warnings: Vec<String>,
 }
 
-/// A backup: the log index it is of, and its bytes in order.
+/// The log index of a backup, and the stream of its bytes.
 pub type Backup = (u64, BoxStream<'static, Result<Vec<u8>, Failure>>);
 
 /// A connection to the leader's node port.
 pub type LeaderChannel = InterceptedService<Channel, Stamped>;
 
-/// Attaches to a call that is passed on which node makes it, so that the leader's gate lets it in.
+/// An interceptor that adds this node's identity to a forwarded call, so that the leader admits it.
 #[derive(Clone)]
 pub struct Stamped(pub Arc<Stamp>);
 
-/// Puts the stamp on one call.
+/// A function that adds this node's identity to one call.
 pub type Stamp = dyn Fn(Request<()>) -> Result<Request<()>, Status> + Send + Sync;
 
 impl Stamped {
-    /// Adds nothing.
+    /// Returns an interceptor that adds nothing.
     pub fn bare() -> Self {
         Self(Arc::new(Ok))
     }
@@ -257,57 +248,57 @@ impl Interceptor for Stamped {
     }
 }
 
-/// What a check found.
+/// The result of `quorate check`.
 #[derive(Debug, Clone, Default)]
 pub struct Checked {
-    /// In order.
     pub findings: Vec<Found>,
-    /// Addresses looked at.
+    /// The addresses of the servers that were checked.
     pub servers: Vec<String>,
-    /// Nodes that looked.
+    /// The nodes that ran the checks.
     pub nodes: Vec<u64>,
 }
 
-/// One finding.
+/// One finding of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Name of the check.
+    /// The name of the check.
     pub check: String,
-    /// Address of the server; empty where it is about a node.
+    /// The address of the server. Empty if the finding is about a node.
     pub server: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub text: String,
-    /// What mends it.
+    /// The suggested fix.
     pub mend: String,
-    /// Who found it.
+    /// The nodes that reported the finding.
     pub nodes: BTreeSet<u64>,
 }
 
-/// The node, as the API needs it. Every call is bounded in time by its implementer.
+/// The node's functions that the API uses. The implementation must put a timeout on every call.
 #[tonic::async_trait]
 pub trait Backend: Send + Sync + 'static {
-    /// This node's number.
     fn node_id(&self) -> u64;
 
-    /// Shows the state as applied here. Called with short, synchronous closures only.
+    /// Calls `see` once with the state that this node has applied. The closure must be short and must not
+    /// block.
     fn look(&self, see: &mut dyn FnMut(&State));
 
-    /// Newest log index applied here. Whoever sees an index here sees its effects through `look`.
+    /// Returns the latest log index that this node has applied. Once an index is visible here, `look` shows
+    /// its effects.
     fn applied(&self) -> watch::Receiver<u64>;
 
-    /// Who leads, as far as this node knows.
+    /// Returns the leader, as far as this node knows.
     fn leader(&self) -> watch::Receiver<Option<u64>>;
 
-    /// A channel to the leader's node port, where the same services are served to peers. `None` when no leader is
-    /// known or this node is it.
+    /// Returns a channel to the leader's node port, which serves the same services to other nodes. Returns
+    /// `None` if no leader is known or this node is the leader.
     fn leader_channel(&self) -> Option<LeaderChannel>;
 
-    /// Returns once this node leads, by the word of a majority, and has applied everything acknowledged before the
-    /// call.
+    /// Waits until a majority has confirmed this node's leadership and this node has applied everything that
+    /// was acknowledged before the call.
     async fn barrier(&self) -> Result<(), Failure>;
 
-    /// Proposes and waits for the outcome: the index it was applied at, and what `apply` said. A refusal is an
-    /// outcome, not a failure.
+    /// Proposes a change and waits until it is applied. Returns its log index and the result of `apply`. A
+    /// refusal is returned as an [`Outcome`], not as a [`Failure`].
     async fn submit(
         &self,
         change: Change,
@@ -315,20 +306,21 @@ pub trait Backend: Send + Sync + 'static {
         request_id: Option<&str>,
     ) -> Result<(u64, Outcome), Failure>;
 
-    /// What this node sees of each member.
+    /// Returns this node's latest probe results for each member.
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer>;
 
-    /// What the members say now, of those that answer: each is asked.
+    /// Queries every member now, and returns the facts of those that respond.
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts>;
 
-    /// Transactions of `wanted` that the binlogs of the server there hold, of all that it has executed.
+    /// Reads the transactions in `wanted` from a server's binlogs. `executed` is the server's executed GTID
+    /// set.
     async fn trail(
         &self,
         _address: &Address,
         _executed: GtidSet,
         _wanted: GtidSet,
     ) -> Result<Vec<Written>, String> {
-        Err("binlogs are not read here".into())
+        Err("this node cannot read binlogs".into())
     }
 
     /// Returns the end of a server's binlog as `FILE:POSITION`, if it can be read.
@@ -349,28 +341,30 @@ pub trait Backend: Send + Sync + 'static {
     /// Records that a proxy holds its clients.
     fn confirm_hold(&self, _ticket: u64) {}
 
-    /// Problems of a cluster, as this node sees them.
+    /// Returns the problems that this node observes in a cluster.
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView>;
 
-    /// The same as each other node sees them, of the cluster of this id or, where it is empty, of all. Who does not answer in
-    /// time is left out.
+    /// Returns the problems that each of the other nodes observes in the cluster with this id, or in all
+    /// clusters if the id is empty. Nodes that do not respond in time are left out.
     async fn problems_elsewhere(&self, _cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
         BTreeMap::new()
     }
 
-    /// What each other node sees of the members of a cluster. Who does not answer in time is left out.
+    /// Returns each other node's view of the members of a cluster. Nodes that do not respond in time are left
+    /// out.
     async fn members_elsewhere(&self, _cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
         BTreeMap::new()
     }
 
-    /// The newest verdict of each node with its age at the leader. Where this node does not lead: what the log says, each
-    /// of [`UNKNOWN_AGE`].
+    /// Returns each node's latest verdict with its age on the leader. A follower returns the verdicts in the
+    /// log, each with [`UNKNOWN_AGE`].
     async fn dated_verdicts(&self, cluster: &ClusterId) -> Vec<DatedVerdict>;
 
-    /// Finds a whole topology and commits it.
+    /// Discovers a whole replication topology and commits it.
     async fn discover(&self, wish: DiscoverWish) -> Result<Discovered, Failure>;
 
-    /// Tries what a failover of the cluster will rest on, on one server or all; with `own` from this node alone.
+    /// Checks the prerequisites of a failover on one server or on the whole cluster. With `own`, only this
+    /// node runs the checks.
     async fn check(
         &self,
         _cluster: &ClusterId,
@@ -380,33 +374,33 @@ pub trait Backend: Send + Sync + 'static {
         Ok(Checked::default())
     }
 
-    /// What would happen. Reads servers where it must; changes nothing.
+    /// Plans a change of primary. This may read servers, but changes nothing.
     async fn plan(&self, wish: &RoleChange) -> Result<PlanView, Failure>;
 
-    /// Starts a role change; returns the id of its record when the start is committed.
+    /// Starts a change of primary. Returns the id of the recovery record once the start is committed.
     async fn start(&self, wish: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure>;
 
-    /// Makes a new group of these nodes.
+    /// Creates a new Raft group from these nodes.
     async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure>;
 
-    /// The group as this node sees it.
+    /// Returns this node's view of the group.
     async fn group(&self) -> GroupView;
 
-    /// Changes the group; says in words what was done.
+    /// Changes the group's membership or leader, and returns a human-readable description of what was done.
     async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure>;
 
-    /// The replicated state as of now.
+    /// Returns a backup of the current replicated state.
     async fn backup(&self) -> Result<Backup, Failure>;
 }
 
-/// Reads a value from the state.
-pub fn look<T>(backend: &dyn Backend, see: impl FnOnce(&State) -> T) -> T {
-    let mut see = Some(see);
-    let mut seen = None;
+/// Returns the result of `read` on the state that this node has applied.
+pub fn look<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T {
+    let mut read = Some(read);
+    let mut result = None;
     backend.look(&mut |state| {
-        if let Some(see) = see.take() {
-            seen = Some(see(state));
+        if let Some(read) = read.take() {
+            result = Some(read(state));
         }
     });
-    seen.expect("`look` shows the state once before it returns")
+    result.expect("`Backend::look` calls its closure before it returns")
 }

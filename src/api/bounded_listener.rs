@@ -1,9 +1,10 @@
-//! The limit of a port: how many connections there may be, and for how long one may dawdle.
+//! Limits the number of connections to a port, and closes connections that are idle or too slow.
 //!
-//! A connection must bring a request within [`FIRST_REQUEST`] of its being accepted, TLS and HTTP/2 handshakes included,
-//! and must take what is sent to it: one that takes nothing for [`TAKES_NOTHING`] is closed. Where there is no room, a
-//! newcomer gets the place of the one that has brought nothing for longest, if that had [`GRACE`]; else it is closed at
-//! once, without waiting. Event streams may hold only a part of the connections ([`Guests::open_stream`]).
+//! A connection must send a request within [`FIRST_REQUEST`] of being accepted, including the TLS and HTTP/2
+//! handshakes. It is also closed if writes to it block for [`TAKES_NOTHING`]. When the port is full, a new
+//! connection evicts the oldest connection that has sent no request, provided that one is older than
+//! [`GRACE`]. Otherwise the new connection is closed at once. Event streams may use only a part of the
+//! connections ([`Guests::open_stream`]).
 
 mod streams;
 
@@ -35,30 +36,30 @@ use tonic::{
 pub use self::streams::StreamPermit;
 use super::limit::{Rules, limited};
 
-/// Within this a connection must have brought a request.
+/// The time within which a new connection must send a request.
 pub const FIRST_REQUEST: Duration = Duration::from_secs(20);
-/// A connection that takes nothing of what is sent to it for this long is closed.
+/// A connection is closed if its peer reads nothing for this long while there is data to send.
 pub const TAKES_NOTHING: Duration = Duration::from_secs(15);
-/// For so long a connection may have brought nothing before a newcomer can get its place.
+/// The minimum age at which a connection that has sent no request can be evicted.
 const GRACE: Duration = Duration::from_secs(1);
-/// Pause after an accept that failed: there may be no file descriptor left.
+/// The delay after a failed `accept`, which may mean that no file descriptor is left.
 const AGAIN: Duration = Duration::from_millis(100);
-/// That connections are turned away is logged this often at most.
+/// The minimum interval between log lines about rejected connections.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
-/// Accepts connections.
+/// A TCP listener with a connection limit.
 pub struct BoundedListener {
     listener: TcpListener,
     guests: Guests,
     again: Option<Pin<Box<Sleep>>>,
 }
 
-/// Who is inside.
+/// The open connections of one port.
 #[derive(Clone)]
 pub struct Guests(Arc<Book>);
 
 struct Book {
-    /// The port, in words.
+    /// The name of the port in log lines.
     name: &'static str,
     most: usize,
     inside: Mutex<Inside>,
@@ -66,86 +67,90 @@ struct Book {
 
 #[derive(Default)]
 struct Inside {
-    /// All, by where they come from.
+    /// All open connections, by remote address.
     guests: HashMap<SocketAddr, Arc<Stay>>,
-    /// Those that have brought no request yet, the first to come first; some may have in the meantime.
+    /// The connections that have sent no request yet, oldest first. Some may have sent one since they were
+    /// added.
     strangers: BTreeMap<u64, Arc<Stay>>,
     /// The number of open event streams of each connection that has any.
     streams: HashMap<u64, usize>,
-    /// How many came.
+    /// The number of connections accepted so far.
     came: u64,
     turned_away: u64,
     told: Option<Instant>,
 }
 
-/// One connection's time inside.
+/// The state of one open connection.
 struct Stay {
     number: u64,
     since: Instant,
-    /// It has brought a request.
+    /// The connection has sent a request.
     called: AtomicBool,
-    /// A newcomer has its place.
+    /// The connection was closed to make room for a new one, because it had sent no request.
     dismissed: AtomicBool,
-    /// Its last request was an event stream that was refused, so it gives way to a new connection at once.
+    /// The last request was an event stream that was refused, so the connection can be evicted at once.
     stream_refused: AtomicBool,
     reader: AtomicWaker,
 }
 
 impl Inside {
-    /// Makes room by the stranger that has been here for longest; whether it could.
+    /// Evicts the oldest idle connection. Returns whether there was one that could be evicted.
     fn makes_room(&mut self) -> bool {
-        while let Some((number, stay)) = self.strangers.first_key_value() {
-            let (number, called) = (*number, stay.called.load(Ordering::Relaxed));
-            if !called && !stay.stream_refused.load(Ordering::Relaxed) && stay.since.elapsed() < GRACE {
+        while let Some((number, connection)) = self.strangers.first_key_value() {
+            let (number, has_request) = (*number, connection.called.load(Ordering::Relaxed));
+            if !has_request
+                && !connection.stream_refused.load(Ordering::Relaxed)
+                && connection.since.elapsed() < GRACE
+            {
                 return false;
             }
-            let Some(stay) = self.strangers.remove(&number) else { return false };
-            if !called {
-                stay.dismissed.store(true, Ordering::Relaxed);
-                stay.reader.wake();
-                self.guests.retain(|_, guest| guest.number != number);
+            let Some(connection) = self.strangers.remove(&number) else { return false };
+            if !has_request {
+                connection.dismissed.store(true, Ordering::Relaxed);
+                connection.reader.wake();
+                self.guests.retain(|_, other| other.number != number);
                 return true;
             }
         }
         false
     }
 
-    fn turn_away(&mut self, book: &Book, from: SocketAddr) {
+    fn turn_away(&mut self, table: &Book, from: SocketAddr) {
         self.turned_away += 1;
-        if self.told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
+        if self.told.is_none_or(|logged| logged.elapsed() >= TELL_EVERY) {
             self.told = Some(Instant::now());
-            let (most, away) = (book.most, self.turned_away);
-            tracing::warn!(most, turned_away = away, %from, "no room for another connection on {}", book.name);
+            let (most, rejected) = (table.most, self.turned_away);
+            tracing::warn!(most, turned_away = rejected, %from, "rejected a connection to {}: the connection limit is reached", table.name);
         }
     }
 }
 
 impl BoundedListener {
-    /// Of this listener, for `most` connections at once.
-    pub fn new(listener: TcpListener, name: &'static str, most: usize) -> Self {
-        let book = Book { name, most, inside: Mutex::default() };
-        Self { listener, guests: Guests(Arc::new(book)), again: None }
+    /// Wraps a listener and limits it to `max_connections` at a time.
+    pub fn new(listener: TcpListener, name: &'static str, max_connections: usize) -> Self {
+        let table = Book { name, most: max_connections, inside: Mutex::default() };
+        Self { listener, guests: Guests(Arc::new(table)), again: None }
     }
 
-    /// Who is inside.
+    /// Returns the open connections.
     pub fn guests(&self) -> Guests {
         self.guests.clone()
     }
 
-    /// These routes, and the limit hears which connections bring requests to them.
+    /// Wraps the routes so that this listener learns which connections send requests.
     pub fn noting(&self, routes: Routes) -> Routes {
         limited(routes, Rules { guests: Some(self.guests()), ..Rules::default() })
     }
 }
 
 impl Guests {
-    /// A request has come over this connection.
+    /// Records that a request has arrived on this connection.
     pub fn called(&self, extensions: &Extensions) {
         let Some(from) = remote(extensions) else { return };
-        let mut inside = self.inside();
-        let Some(stay) = inside.guests.get(&from).cloned() else { return };
-        if !stay.called.swap(true, Ordering::Relaxed) {
-            inside.strangers.remove(&stay.number);
+        let mut state = self.inside();
+        let Some(connection) = state.guests.get(&from).cloned() else { return };
+        if !connection.called.swap(true, Ordering::Relaxed) {
+            state.strangers.remove(&connection.number);
         }
     }
 
@@ -154,37 +159,37 @@ impl Guests {
     }
 
     fn enter(&self, stream: TcpStream, from: SocketAddr) -> Option<Guest> {
-        let mut inside = self.inside();
-        if inside.guests.len() >= self.0.most && !inside.makes_room() {
-            inside.turn_away(&self.0, from);
+        let mut state = self.inside();
+        if state.guests.len() >= self.0.most && !state.makes_room() {
+            state.turn_away(&self.0, from);
             return None;
         }
-        inside.came += 1;
-        let stay = Arc::new(Stay {
-            number: inside.came,
+        state.came += 1;
+        let connection = Arc::new(Stay {
+            number: state.came,
             since: Instant::now(),
             called: AtomicBool::new(false),
             dismissed: AtomicBool::new(false),
             stream_refused: AtomicBool::new(false),
             reader: AtomicWaker::new(),
         });
-        inside.guests.insert(from, stay.clone());
-        inside.strangers.insert(stay.number, stay.clone());
+        state.guests.insert(from, connection.clone());
+        state.strangers.insert(connection.number, connection.clone());
         let _ = stream.set_nodelay(true);
         let waited = Some(Box::pin(sleep(FIRST_REQUEST)));
-        Some(Guest { stream, from, guests: self.clone(), stay, waited, stuck: None })
+        Some(Guest { stream, from, guests: self.clone(), stay: connection, waited, stuck: None })
     }
 
     fn leave(&self, from: SocketAddr, number: u64) {
-        let mut inside = self.inside();
-        inside.strangers.remove(&number);
-        if inside.guests.get(&from).is_some_and(|stay| stay.number == number) {
-            inside.guests.remove(&from);
+        let mut state = self.inside();
+        state.strangers.remove(&number);
+        if state.guests.get(&from).is_some_and(|connection| connection.number == number) {
+            state.guests.remove(&from);
         }
     }
 }
 
-/// Where a request came from.
+/// Returns the remote address of a request.
 pub fn remote(extensions: &Extensions) -> Option<SocketAddr> {
     let plain = extensions.get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
     let tls = || extensions.get::<TlsConnectInfo<TcpConnectInfo>>()?.get_ref().remote_addr();
@@ -196,18 +201,18 @@ impl Stream for BoundedListener {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Guest>>> {
         loop {
-            if let Some(again) = &mut self.again {
-                ready!(again.as_mut().poll(context));
+            if let Some(backoff) = &mut self.again {
+                ready!(backoff.as_mut().poll(context));
                 self.again = None;
             }
             match ready!(self.listener.poll_accept(context)) {
                 Ok((stream, from)) => {
-                    if let Some(guest) = self.guests.enter(stream, from) {
-                        return Poll::Ready(Some(Ok(guest)));
+                    if let Some(connection) = self.guests.enter(stream, from) {
+                        return Poll::Ready(Some(Ok(connection)));
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "no connection could be accepted on {}", self.guests.0.name);
+                    tracing::warn!(%error, "failed to accept a connection on {}", self.guests.0.name);
                     self.again = Some(Box::pin(sleep(AGAIN)));
                 }
             }
@@ -221,9 +226,9 @@ pub struct Guest {
     from: SocketAddr,
     guests: Guests,
     stay: Arc<Stay>,
-    /// Runs until the first request.
+    /// The timer that runs until the first request.
     waited: Option<Pin<Box<Sleep>>>,
-    /// Runs while the other side takes nothing.
+    /// The timer that runs while writes are blocked.
     stuck: Option<Pin<Box<Sleep>>>,
 }
 
@@ -234,19 +239,20 @@ impl Drop for Guest {
 }
 
 impl Guest {
-    /// Why nothing more is read from it.
+    /// Returns the error with which reads fail if the connection was evicted or sent no request in time.
     fn is_over(&mut self, context: &mut Context<'_>) -> Option<io::Error> {
-        // Also after a request: a refused event stream makes the connection evictable again.
+        // The waker is needed even after a request, because a refused event stream makes the connection
+        // evictable again.
         self.stay.reader.register(context.waker());
         if self.stay.called.load(Ordering::Relaxed) {
             self.waited = None;
             return None;
         }
         if self.stay.dismissed.load(Ordering::Relaxed) {
-            return Some(gone(self.from, "it brings no request, and others come", GRACE));
+            return Some(gone(self.from, "evicted for a new connection after sending no request", GRACE));
         }
-        let over = self.waited.as_mut().is_some_and(|waited| waited.as_mut().poll(context).is_ready());
-        over.then(|| gone(self.from, "it brings no request", FIRST_REQUEST))
+        let expired = self.waited.as_mut().is_some_and(|timer| timer.as_mut().poll(context).is_ready());
+        expired.then(|| gone(self.from, "the client sent no request", FIRST_REQUEST))
     }
 
     fn written<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -254,14 +260,14 @@ impl Guest {
             self.stuck = None;
             return written;
         }
-        let stuck = self.stuck.get_or_insert_with(|| Box::pin(sleep(TAKES_NOTHING)));
-        ready!(stuck.as_mut().poll(context));
-        Poll::Ready(Err(gone(self.from, "it takes nothing", TAKES_NOTHING)))
+        let timer = self.stuck.get_or_insert_with(|| Box::pin(sleep(TAKES_NOTHING)));
+        ready!(timer.as_mut().poll(context));
+        Poll::Ready(Err(gone(self.from, "the client read nothing", TAKES_NOTHING)))
     }
 }
 
 fn gone(from: SocketAddr, what: &str, after: Duration) -> io::Error {
-    tracing::debug!(%from, "a connection is closed: {what} for {} s", after.as_secs());
+    tracing::debug!(%from, "closing a connection: {what} for {} s", after.as_secs());
     io::Error::new(io::ErrorKind::TimedOut, format!("{what} for {} s", after.as_secs()))
 }
 
@@ -271,8 +277,8 @@ impl AsyncRead for Guest {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(over) = self.is_over(context) {
-            return Poll::Ready(Err(over));
+        if let Some(error) = self.is_over(context) {
+            return Poll::Ready(Err(error));
         }
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
@@ -325,45 +331,45 @@ mod tests {
 
     use super::*;
 
-    async fn bounded_listener(most: usize) -> (BoundedListener, SocketAddr) {
+    async fn bounded_listener(max_connections: usize) -> (BoundedListener, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let address = listener.local_addr().expect("address");
-        (BoundedListener::new(listener, "a port", most), address)
+        (BoundedListener::new(listener, "a port", max_connections), address)
     }
 
     async fn enters(bounded_listener: &mut BoundedListener, address: SocketAddr) -> (TcpStream, Guest) {
         let stream = TcpStream::connect(address).await.expect("connect");
-        (stream, bounded_listener.next().await.expect("the port is open").expect("a guest"))
+        (stream, bounded_listener.next().await.expect("the port is open").expect("an accepted connection"))
     }
 
-    fn calls(guest: &Guest) {
+    fn calls(connection: &Guest) {
         let mut extensions = Extensions::new();
-        extensions.insert(guest.connect_info());
-        guest.guests.called(&extensions);
+        extensions.insert(connection.connect_info());
+        connection.guests.called(&extensions);
     }
 
-    /// What a read ends with, once it does.
-    async fn why(guest: &mut Guest) -> String {
-        guest.read(&mut [0]).await.expect_err("it is closed").to_string()
+    /// Waits until a read fails, and returns the error message.
+    async fn why(connection: &mut Guest) -> String {
+        connection.read(&mut [0]).await.expect_err("the connection is closed").to_string()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_brings_no_request_is_closed_one_that_did_is_not() {
+    async fn only_a_connection_without_a_request_times_out() {
         let (mut bounded_listener, address) = bounded_listener(8).await;
-        let (mut client, mut guest) = enters(&mut bounded_listener, address).await;
+        let (mut client, mut active) = enters(&mut bounded_listener, address).await;
         let (_silent, mut silent) = enters(&mut bounded_listener, address).await;
-        calls(&guest);
-        assert_eq!(why(&mut silent).await, "it brings no request for 20 s");
+        calls(&active);
+        assert_eq!(why(&mut silent).await, "the client sent no request for 20 s");
         drop(silent);
         tokio::time::sleep(FIRST_REQUEST * 3).await;
-        assert!(guest.read(&mut [0]).now_or_never().is_none());
+        assert!(active.read(&mut [0]).now_or_never().is_none());
         client.write_all(b"x").await.expect("write");
-        assert_eq!(guest.read(&mut [0]).await.expect("it is read"), 1);
-        assert_eq!(guest.guests.inside().guests.len(), 1);
+        assert_eq!(active.read(&mut [0]).await.expect("the read succeeds"), 1);
+        assert_eq!(active.guests.inside().guests.len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_newcomer_gets_the_place_of_the_one_that_brings_nothing_for_longest() {
+    async fn a_new_connection_evicts_the_oldest_idle_one() {
         let (mut bounded_listener, address) = bounded_listener(3).await;
         let (_a, mut first) = enters(&mut bounded_listener, address).await;
         let (_b, mut caller) = enters(&mut bounded_listener, address).await;
@@ -371,18 +377,19 @@ mod tests {
         tokio::time::sleep(GRACE).await;
         let (_c, mut young) = enters(&mut bounded_listener, address).await;
         let (_d, _newcomer) = enters(&mut bounded_listener, address).await;
-        assert_eq!(why(&mut first).await, "it brings no request, and others come for 1 s");
+        assert_eq!(why(&mut first).await, "evicted for a new connection after sending no request for 1 s");
         assert!(caller.read(&mut [0]).now_or_never().is_none());
-        // Nobody else has had a second: the next is turned away. It hears of it as an end or as a reset.
-        let mut away = TcpStream::connect(address).await.expect("connect");
-        let turned_away = async {
+        // No other idle connection is past the grace period, so the next client is rejected. It sees EOF or a
+        // reset.
+        let mut rejected = TcpStream::connect(address).await.expect("connect");
+        let rejection = async {
             let mut buffer = [0];
             tokio::select! {
-                heard = away.read(&mut buffer) => heard.unwrap_or(0),
-                _ = bounded_listener.next() => panic!("it was let in"),
+                read = rejected.read(&mut buffer) => read.unwrap_or(0),
+                _ = bounded_listener.next() => panic!("the connection was accepted"),
             }
         };
-        assert_eq!(turned_away.await, 0);
+        assert_eq!(rejection.await, 0);
         drop(first);
         assert_eq!(bounded_listener.guests().inside().guests.len(), 3);
         drop(caller);
@@ -390,19 +397,19 @@ mod tests {
         assert!(young.read(&mut [0]).now_or_never().is_none());
     }
 
-    /// A client that takes nothing does not keep what is meant for it.
+    /// A client that does not read must not keep its pending responses in memory.
     #[tokio::test(start_paused = true)]
-    async fn one_that_takes_nothing_is_closed() {
+    async fn a_connection_that_does_not_read_is_closed() {
         let (mut bounded_listener, address) = bounded_listener(8).await;
-        let (_client, mut guest) = enters(&mut bounded_listener, address).await;
-        calls(&guest);
+        let (_client, mut connection) = enters(&mut bounded_listener, address).await;
+        calls(&connection);
         let full = async {
             loop {
-                if let Err(error) = guest.write_all(&[0; 1 << 16]).await {
+                if let Err(error) = connection.write_all(&[0; 1 << 16]).await {
                     return error.to_string();
                 }
             }
         };
-        assert_eq!(full.await, "it takes nothing for 15 s");
+        assert_eq!(full.await, "the client read nothing for 15 s");
     }
 }

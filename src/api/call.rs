@@ -1,5 +1,5 @@
-//! What the API knows of a request before it answers it: whether it must go to the leader, whether it may be tried
-//! again, who asks.
+//! What the API needs to know before it handles a request: whether it must go to the leader, whether it may
+//! be retried, and who the caller is.
 
 pub mod entry;
 mod reach;
@@ -14,19 +14,19 @@ use crate::{
     rights::Name,
 };
 
-/// Longest `request_id` and `by`.
+/// The maximum length of `request_id` and `by`.
 const NAME_MAX: usize = 64;
-/// Longest `by` once somebody known was added.
+/// The maximum length of `by` after the authenticated name has been appended.
 const CERTIFIED_MAX: usize = 160;
 
-/// Who answers a request.
+/// The node that handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
-    /// The leader, after a majority confirmed it.
+    /// The leader, after a majority has confirmed its leadership.
     Leader,
-    /// The leader if there is one, else whoever was asked.
+    /// The leader if there is one, otherwise the node that received the request.
     Preferred,
-    /// Whoever was asked.
+    /// The node that received the request.
     Here,
 }
 
@@ -45,7 +45,7 @@ pub trait Input: Rpc {
         }
     }
 
-    /// Returns whether a second delivery does no harm.
+    /// Returns whether the request can safely be delivered twice.
     fn repeatable(&self) -> bool {
         Self::EFFECT != Effect::Write
     }
@@ -62,7 +62,7 @@ pub trait Input: Rpc {
         Some([Self::NAME.as_bytes(), &bare.encode_to_vec()].concat())
     }
 
-    /// Fills in what the client left out and the entry node knows, and checks the lengths.
+    /// Fills in `by` and `request_id` where the client left them empty, and checks their lengths.
     fn complete(&mut self, caller: &Caller) -> Result<(), Status> {
         self.by_mut().map_or(Ok(()), |by| complete_by(by, caller))?;
         self.request_id_mut().map_or(Ok(()), complete_request_id)
@@ -71,10 +71,11 @@ pub trait Input: Rpc {
 
 impl<R: Rpc> Input for R {}
 
-/// Who asks, as the audit trail will say it: what the client says is kept, and who it is known to be is added.
+/// Completes the caller's name for the audit log. The name that the client gave is kept, and the
+/// authenticated name is appended.
 fn complete_by(by: &mut String, caller: &Caller) -> Result<(), Status> {
     if caller.port == Port::Nodes {
-        // Completed by the node it came through, which the gate has let in.
+        // The forwarding node, which is an authenticated member of the group, has already completed the name.
         return check_length("by", by, CERTIFIED_MAX);
     }
     check_length("by", by, NAME_MAX)?;
@@ -95,40 +96,39 @@ fn complete_request_id(id: &mut String) -> Result<(), Status> {
     check_length("request_id", id, NAME_MAX)
 }
 
-fn check_length(field: &str, text: &str, most: usize) -> Result<(), Status> {
-    let plain = text.len() <= most && !text.chars().any(char::is_control);
-    match plain {
+fn check_length(field: &str, text: &str, max: usize) -> Result<(), Status> {
+    let is_valid = text.len() <= max && !text.chars().any(char::is_control);
+    match is_valid {
         true => Ok(()),
         false => {
-            Err(bad_field(field, format!("at most {most} characters, none of them a control character")))
+            Err(bad_field(field, format!("must have at most {max} characters and no control characters")))
         }
     }
 }
 
-/// The port a request came in by. What a caller may say of itself depends on it.
+/// The port on which a request arrived. It determines what the caller may claim about itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Port {
-    /// Anybody; with mutual TLS, whoever has a certificate of the clients' authority.
+    /// The client port. With mutual TLS, callers need a certificate from the client CA.
     Clients,
-    /// Members of the group, which pass their clients' calls on; the gate has checked each.
+    /// The node port, to which authenticated members of the group forward their clients' calls.
     Nodes,
 }
 
-/// Where a request came from, besides its message.
+/// The origin of a request.
 #[derive(Debug, Clone)]
 pub struct Caller {
-    /// Through which port.
     pub port: Port,
-    /// The client's address in words, for `by`.
+    /// The client's address in human-readable form, which is the default for `by`.
     pub name: String,
-    /// What the client may do, and who it is; members of the group bring none.
+    /// The client's identity and permissions. `None` for calls that other nodes forward.
     pub admitted: Option<Admitted>,
-    /// The client's own bound, if it named one.
+    /// The client's deadline, if it set one.
     pub timeout: Option<std::time::Duration>,
 }
 
 impl Caller {
-    /// Reads it from a request.
+    /// Reads the caller from a request.
     pub fn of<T>(request: &Request<T>, port: Port) -> Self {
         let name = match request.remote_addr() {
             Some(address) => format!("client at {address}"),
@@ -151,13 +151,14 @@ impl Caller {
         self.admitted.as_ref()?.grant.name.as_ref()
     }
 
-    /// Whether another node passed it on: it is answered here or not at all. Nobody else's word is taken for that.
+    /// Returns whether another node forwarded the call, in which case it is never forwarded again. Only the
+    /// port decides this, so a client cannot claim it.
     pub fn forwarded(&self) -> bool {
         self.port == Port::Nodes
     }
 }
 
-/// The value of `grpc-timeout`: up to eight digits and a unit.
+/// Parses the `grpc-timeout` header: up to eight digits and a unit.
 fn grpc_timeout(metadata: &MetadataMap) -> Option<std::time::Duration> {
     let text = metadata.get("grpc-timeout")?.to_str().ok()?;
     let unit = text.chars().last()?;
@@ -180,7 +181,7 @@ mod tests {
     use crate::rights::Rules;
 
     #[test]
-    fn the_clients_bound_is_read() {
+    fn the_grpc_timeout_header_is_parsed() {
         let read = |text: &str| {
             let mut map = MetadataMap::new();
             map.insert("grpc-timeout", text.parse().unwrap());
@@ -217,9 +218,9 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_has_the_last_word_on_who_asks() {
-        let by = |said: &str, certified, port| {
-            let mut by = said.to_owned();
+    fn the_authenticated_name_is_appended_to_by() {
+        let by = |claimed: &str, certified, port| {
+            let mut by = claimed.to_owned();
             complete_by(&mut by, &caller(certified, port)).map(|()| by).map_err(|s| s.message().to_owned())
         };
         let ok = |text: &str| Ok(text.to_owned());
@@ -227,7 +228,7 @@ mod tests {
         assert_eq!(by("anna", Some("anna"), Port::Clients), ok("anna"));
         assert_eq!(by("bert@db1", Some("anna"), Port::Clients), ok("bert@db1 (certificate of anna)"));
         assert_eq!(by("bert@db1", None, Port::Clients), ok("bert@db1"));
-        // What another node completed stays as it is, longer than a client may say it.
+        // A name that another node has completed is kept, although it is longer than a client may send.
         let completed = format!("{} (certificate of {})", "b".repeat(64), "a".repeat(64));
         assert_eq!(by(&completed, None, Port::Nodes), ok(&completed));
         assert!(by(&completed, Some("anna"), Port::Clients).is_err());

@@ -1,120 +1,105 @@
-//! The group of nodes, as one of them sees it and as it can be changed.
+//! A node's view of the Raft group, and the changes that can be made to the group.
 
 use crate::model::address::Address;
 
-/// Role of a node in the group.
+/// The role of a node in the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeRole {
-    /// Leads.
     Leader,
-    /// Votes.
+    /// A voter that is not the leader.
     Follower,
-    /// Receives the log, does not vote.
+    /// A node that receives the log but does not vote.
     Learner,
-    /// Not heard.
+    /// A node that has not responded recently.
     Unreachable,
-    /// This node cannot tell.
+    /// The responding node does not know the role.
     Unknown,
 }
 
 /// One node of the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeView {
-    /// Its number.
     pub id: u64,
-    /// Its node port.
+    /// The address of the node port.
     pub address: String,
-    /// Its client port.
+    /// The address of the client port.
     pub client_address: String,
-    /// Its role.
     pub role: NodeRole,
-    /// Whether it votes.
     pub voter: bool,
-    /// Newest index it has applied.
+    /// The latest log index that the node has applied.
     pub applied: Option<u64>,
-    /// Name of its data directory.
+    /// The unique id of the node's data directory.
     pub incarnation: String,
-    /// What it runs; `None` when it did not say so in time.
+    /// The node's version, or `None` if the node did not respond in time.
     pub program: Option<Program>,
-    /// Where it stands.
     pub datacenter: String,
-    /// Milliseconds since it was heard.
+    /// The time since the last message from the node.
     pub heard_ms: Option<u64>,
 }
 
-/// What a node runs.
+/// The version and state that a node reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Program {
-    /// Its version.
     pub version: String,
-    /// The highest feature level that it understands.
+    /// The highest feature level that the node supports.
     pub feature_level: u32,
-    /// The state it has applied; `None` from a version that does not tell.
+    /// The hash of the applied state. Older versions do not report it.
     pub state: Option<StateHash>,
 }
 
-/// The replicated state in short.
+/// A hash of the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateHash {
-    /// Log index it is of.
+    /// The log index at which the hash was taken.
     pub index: u64,
     /// Equal on all nodes that applied the same entries.
     pub hash: String,
 }
 
-/// The group as this node sees it.
+/// One node's view of the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupView {
-    /// Name of the group.
+    /// The name of the group.
     pub group: String,
-    /// The node that answers.
+    /// The responding node.
     pub node: u64,
-    /// Who leads.
     pub leader: Option<u64>,
-    /// Current term.
     pub term: u64,
-    /// Newest index of its log.
+    /// The latest index in the responding node's log.
     pub log_index: u64,
-    /// Whether there is a membership.
+    /// Whether the group has a membership.
     pub initialised: bool,
-    /// Where a group that is there knows this node by a data directory that is gone: who says so, and how it comes back.
+    /// Set if an existing group knows this node by a data directory that no longer exists. The text says
+    /// which node reported that and how to rejoin.
     pub wiped: Option<String>,
-    /// The nodes.
     pub nodes: Vec<NodeView>,
 }
 
-/// A change of the group.
+/// A change of the group's membership or leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupChange {
-    /// A new learner.
+    /// Adds a learner.
     Add {
-        /// Its number.
         id: u64,
-        /// Its node port.
+        /// The address of the node port.
         address: Address,
     },
-    /// A learner becomes a voter.
-    MakeVoter {
-        /// Its number.
-        id: u64,
-    },
-    /// Gone for good.
-    Remove {
-        /// Its number.
-        id: u64,
-    },
-    /// A new node in the place of an old one.
+    /// Promotes a learner to a voter.
+    MakeVoter { id: u64 },
+    /// Removes a node permanently.
+    Remove { id: u64 },
+    /// Replaces a node with a new one.
     Replace {
-        /// Who goes.
+        /// The node to remove.
         old: u64,
-        /// Number of the new one.
+        /// The id of the new node.
         id: u64,
-        /// Its node port.
+        /// The address of the new node's node port.
         address: Address,
     },
-    /// Another leader.
+    /// Transfers the leadership.
     TransferLeader {
-        /// Who; `None`: whoever is best.
+        /// The new leader, or `None` for the best candidate.
         to: Option<u64>,
     },
 }

@@ -11,7 +11,7 @@ use crate::api::limit::overloaded;
 /// One in this many connections is kept for other requests.
 const RESERVED_ONE_IN: usize = 4;
 
-/// An open event stream. Dropping it ends its claim on the connection.
+/// An open event stream. Dropping the permit releases its connection for other streams.
 pub struct StreamPermit {
     connections: Guests,
     connection: u64,

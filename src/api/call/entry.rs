@@ -1,7 +1,8 @@
-//! Who asks, and whether they may: found out before the message is read, once for a request, whichever port it came by.
+//! Authenticates and authorizes a request. This happens once per request on every port, before the message is
+//! read.
 //!
-//! A certificate names its owner; so does a password, the word of a proxy that is trusted, and, over loopback, the account of
-//! this host that holds the other end.
+//! A caller is identified by a certificate, a password, a header from a trusted proxy or, over loopback, the
+//! local account that owns the other end of the connection.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -22,11 +23,11 @@ use crate::{
     rights::{ActiveRules, Grant, Name, Port, Role, SharedRules, accounts},
 };
 
-/// Passwords that are compared at once: each takes milliseconds of a core.
+/// The maximum number of concurrent password checks. Each takes milliseconds of CPU time.
 const COMPARED_AT_ONCE: usize = 2;
-/// Whoever brought a wrong one waits.
+/// The delay before a wrong password is reported.
 const WRONG: Duration = Duration::from_millis(500);
-/// What proxies add: then the other end of a connection speaks for somebody else.
+/// Headers that proxies add. If one is present, the owner of the connection is acting for another user.
 const OF_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
 
 /// The authentication and authorization of one port.
@@ -36,39 +37,39 @@ pub struct Entry {
     comparing: Arc<Semaphore>,
 }
 
-/// A request that was let in: what its caller may do.
+/// A request extension that is added once the request has been admitted.
 #[derive(Debug, Clone)]
 pub struct Admitted {
-    /// Who, and what they may.
+    /// The caller's identity and permissions.
     pub grant: Grant,
 }
 
-/// On a request: nobody is let in without a name, whatever the rules give to everybody.
+/// A request extension that requires an authenticated caller, whatever role the rules give to anonymous
+/// callers.
 #[derive(Debug, Clone, Copy)]
 pub struct NameNeeded;
 
-/// What a request shows of its caller.
+/// The evidence of the caller's identity that a request carries.
 pub struct Signs {
     /// The rules that were in force when the request arrived.
     active: Arc<ActiveRules>,
     path: String,
     from: Option<(SocketAddr, SocketAddr)>,
     certificate: Option<String>,
-    /// Name and password.
+    /// The user name and password.
     login: Option<(String, String)>,
-    /// What the header of a proxy says.
+    /// The user name in the proxy header.
     proxied: Option<String>,
     by_proxy: bool,
     name_needed: bool,
 }
 
 impl Entry {
-    /// Of this port.
     pub fn new(port: Port, rules: SharedRules) -> Self {
         Self { port, rules, comparing: Arc::new(Semaphore::new(COMPARED_AT_ONCE)) }
     }
 
-    /// Reads what a request shows.
+    /// Extracts the evidence of the caller's identity from a request.
     pub fn signs<B>(&self, request: &Request<B>) -> Signs {
         let (headers, extensions) = (request.headers(), request.extensions());
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
@@ -85,76 +86,77 @@ impl Entry {
         }
     }
 
-    /// Lets a request in, or says why not.
-    pub async fn admit(&self, signs: Signs) -> Result<Admitted, Status> {
-        let Some(needed) = Role::needed(&signs.path) else {
+    /// Admits a request, or returns the reason why it is rejected.
+    pub async fn admit(&self, evidence: Signs) -> Result<Admitted, Status> {
+        let Some(needed) = Role::needed(&evidence.path) else {
             let grant = Grant { name: None, role: None, clusters: Vec::new() };
             return Ok(Admitted { grant });
         };
-        let name = self.told(&signs).await?;
-        let mut grant = signs.active.rules.grant(self.port, name);
+        let name = self.told(&evidence).await?;
+        let mut grant = evidence.active.rules.grant(self.port, name);
         if grant.name.is_none()
-            && (signs.name_needed || grant.may(needed).is_err())
-            && let Some(account) = self.account(&signs).await
+            && (evidence.name_needed || grant.may(needed).is_err())
+            && let Some(account) = self.account(&evidence).await
         {
-            grant = signs.active.rules.grant(self.port, Some(account));
+            grant = evidence.active.rules.grant(self.port, Some(account));
         }
         match grant.may(needed) {
-            Ok(()) if signs.name_needed && grant.name.is_none() => {
-                Err(signs.nameless("somebody without a name changes nothing this way"))
+            Ok(()) if evidence.name_needed && grant.name.is_none() => {
+                Err(evidence.nameless("anonymous callers cannot make changes this way"))
             }
             Ok(()) => Ok(Admitted { grant }),
-            Err(why) if signs.may_say_more(&grant) => Err(signs.nameless(&why)),
+            Err(why) if evidence.may_say_more(&grant) => Err(evidence.nameless(&why)),
             Err(why) => Err(denied(why)),
         }
     }
 
-    /// The name that a request brings itself.
-    async fn told(&self, signs: &Signs) -> Result<Option<Name>, Status> {
-        if let Some(name) = &signs.proxied
-            && signs.is_proxy()
+    /// Returns the name that the request's proxy header, password or certificate proves.
+    async fn told(&self, evidence: &Signs) -> Result<Option<Name>, Status> {
+        if let Some(name) = &evidence.proxied
+            && evidence.is_proxy()
         {
             return Ok(Some(Name::Proxied(short(name.clone()))));
         }
-        if let Some((name, password)) = signs.login.clone() {
-            return self.compare(signs, name, password).await.map(Some);
+        if let Some((name, password)) = evidence.login.clone() {
+            return self.compare(evidence, name, password).await.map(Some);
         }
-        Ok(signs.certificate.clone().filter(|_| !signs.is_proxy()).map(Name::Certificate))
+        Ok(evidence.certificate.clone().filter(|_| !evidence.is_proxy()).map(Name::Certificate))
     }
 
-    async fn compare(&self, signs: &Signs, name: String, password: String) -> Result<Name, Status> {
-        match self.is_right(signs, &name, &password).await {
+    async fn compare(&self, evidence: &Signs, name: String, password: String) -> Result<Name, Status> {
+        match self.is_right(evidence, &name, &password).await {
             Ok(true) => Ok(Name::User(short(name))),
             Ok(false) => {
                 sleep(WRONG).await;
-                Err(signs.nameless("there is no such user, or the password is another"))
+                Err(evidence.nameless("wrong user name or password"))
             }
             Err(why) => {
-                tracing::warn!(why, "the file of users (key `rights.users_file`) cannot be read");
-                Err(signs.nameless("the file of users cannot be read; this node's log says why"))
+                tracing::warn!(why, "cannot read the users file (`rights.users_file`)");
+                Err(evidence.nameless("the users file cannot be read; see this node's log"))
             }
         }
     }
 
-    /// Whoever was let in before does not wait for those who guess.
-    async fn is_right(&self, signs: &Signs, name: &str, password: &str) -> Result<bool, String> {
-        let Some(users) = signs.active.users.clone() else { return Ok(false) };
-        if let Some(right) = users.remembers(name, password).map_err(|error| error.to_string())? {
-            return Ok(right);
+    /// Verifies a password. Cached passwords bypass the semaphore, so that valid users do not queue behind
+    /// password guessing.
+    async fn is_right(&self, evidence: &Signs, name: &str, password: &str) -> Result<bool, String> {
+        let Some(users) = evidence.active.users.clone() else { return Ok(false) };
+        if let Some(is_valid) = users.remembers(name, password).map_err(|error| error.to_string())? {
+            return Ok(is_valid);
         }
-        let _turn = self.comparing.acquire().await;
+        let _permit = self.comparing.acquire().await;
         let (name, password) = (name.to_owned(), password.to_owned());
         let compared = spawn_blocking(move || users.compare(&name, &password)).await;
         compared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
-    /// A user who is logged in on this host is authenticated, unless the caller acts for others. A system account is authenticated
-    /// only if a rule lists it.
-    async fn account(&self, signs: &Signs) -> Option<Name> {
-        let (from, to) = signs.from.filter(|_| !signs.by_proxy && !signs.is_proxy())?;
+    /// Returns the local account that owns the other end of a loopback connection, unless the caller is a
+    /// proxy. A system account counts only if a rule lists it.
+    async fn account(&self, evidence: &Signs) -> Option<Name> {
+        let (from, to) = evidence.from.filter(|_| !evidence.by_proxy && !evidence.is_proxy())?;
         let account = spawn_blocking(move || accounts::find(from, to)).await.ok()??;
         let name = Name::Account(short(account.name));
-        (!account.is_system || signs.active.rules.lists(&name)).then_some(name)
+        (!account.is_system || evidence.active.rules.lists(&name)).then_some(name)
     }
 }
 
@@ -178,22 +180,22 @@ impl Signs {
     }
 
     fn nameless(&self, why: &str) -> Status {
-        let ways = match self.active.users {
-            Some(_) => "a certificate, or a name and password",
-            None => "a certificate, or ask from this host as a person's account",
+        let methods = match self.active.users {
+            Some(_) => "with a client certificate, or a user name and password",
+            None => "with a client certificate, or connect from this host as a regular user",
         };
         let metadata = self.active.users.is_some().then(|| ("login", "password".to_owned()));
-        let text = format!("{why}. Bring {ways}");
+        let text = format!("{why}. Authenticate {methods}");
         status(Code::Unauthenticated, "NAME_NEEDED", text, metadata.into_iter().collect(), None)
     }
 }
 
-/// What somebody with a name is told.
+/// Returns the error for an authenticated caller that lacks permission.
 pub fn denied(why: String) -> Status {
     status(Code::PermissionDenied, "PERMISSION_DENIED", why, vec![], None)
 }
 
-/// Both ends of the connection, the caller's first.
+/// Returns the remote and the local address of the connection.
 fn ends(extensions: &Extensions) -> Option<(SocketAddr, SocketAddr)> {
     let tls = extensions.get::<TlsConnectInfo<TcpConnectInfo>>().map(|info| info.get_ref());
     let info = extensions.get::<TcpConnectInfo>().or(tls)?;
@@ -205,7 +207,7 @@ fn certificate(extensions: &Extensions) -> Option<String> {
     chain.first().map(name_in)
 }
 
-/// `Authorization: Basic ...` (RFC 7617).
+/// Parses `Authorization: Basic ...` (RFC 7617).
 fn login(headers: &HeaderMap) -> Option<(String, String)> {
     let (scheme, coded) = headers.get("authorization")?.to_str().ok()?.split_once(' ')?;
     let plain = BASE64_STANDARD.decode(coded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
@@ -213,8 +215,8 @@ fn login(headers: &HeaderMap) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// The first name of a certificate, or its fingerprint where it bears none that can be read. Its chain was checked by
-/// the handshake.
+/// Returns the first DNS name of a certificate, or its fingerprint if it has no readable name. The TLS
+/// handshake has already verified the chain.
 fn name_in(certificate: &CertificateDer<'static>) -> String {
     let named = EndEntityCert::try_from(certificate)
         .ok()
