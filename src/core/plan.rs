@@ -1,4 +1,5 @@
-//! Plans: who is promoted and why, and what the executor is asked to do, in terms that leave it no choice.
+//! Pure planning: which replica to promote and why, and the exact steps that the executor runs to change
+//! servers.
 
 pub mod applied;
 pub mod arrange;

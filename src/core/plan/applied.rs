@@ -1,5 +1,6 @@
-//! Whether what a server received is applied: what must be proven before it may forget whom it received it from. Pure,
-//! so that the simulated executor (`tests/sim`) goes by the same proof as the real one.
+//! Checks whether a replica has applied its whole relay log. This must be proven before its replication
+//! channel is changed or removed. The checks are pure, so the simulated executor (`tests/sim`) shares them
+//! with the real one.
 
 use crate::{
     mistake::{Mistake, planted},
@@ -10,7 +11,8 @@ use crate::{
     },
 };
 
-/// Whether everything received is applied. By GTID where the channel works by GTID, else by position.
+/// Returns whether the replica has applied everything it received. Compares GTID sets if the channel uses
+/// GTIDs, and binlog coordinates otherwise.
 pub fn is_applied(facts: &ServerFacts, channel: &Channel) -> bool {
     if planted(Mistake::RelayLogNotProven) && channel.applier_running {
         return true;
@@ -21,8 +23,11 @@ pub fn is_applied(facts: &ServerFacts, channel: &Channel) -> bool {
     }
 }
 
-/// Starting MariaDB's threads while both are stopped deletes the relay log and fetches anew from `gtid_slave_pos`:
-/// harmless while the source lives, a silent loss when it does not (measured on 10.11).
+/// Returns whether starting replication would discard unapplied relay log.
+///
+/// If both threads are stopped, MariaDB deletes the relay log at the start and fetches again from
+/// `gtid_slave_pos`. That is harmless while the source is alive, and silently loses data if it is not
+/// (measured on 10.11).
 pub fn start_would_lose(flavor: Flavor, facts: &ServerFacts, channel: &Channel) -> bool {
     flavor == Flavor::MariaDb
         && channel.receiver == Receiver::Stopped
@@ -30,11 +35,15 @@ pub fn start_would_lose(flavor: Flavor, facts: &ServerFacts, channel: &Channel) 
         && !is_applied(facts, channel)
 }
 
-/// Why a server is not to be moved now: with its receiver stopped, too, it could be neither pointed nor started again.
+/// Returns why a MariaDB replica with a failed applier must not be moved now. Once its receiver is stopped
+/// too, it can be neither repointed nor restarted without losing its relay log.
 pub fn stop_would_strand(facts: &ServerFacts, channel: &Channel) -> Option<String> {
     let (code, text) = channel.applier_error.as_ref().filter(|_| !channel.applier_running)?;
     (facts.identity.flavor == Flavor::MariaDb && !is_applied(facts, channel)).then(|| {
-        format!("its applier is broken (error {code}, {text}), and MariaDB would delete what is not applied: mend that first")
+        format!(
+            "its SQL thread has failed (error {code}, {text}), and MariaDB would delete the \
+             unapplied relay log; fix that error first"
+        )
     })
 }
 
@@ -47,7 +56,8 @@ pub fn has_delayed_relay_log(facts: &ServerFacts, channel: &Channel) -> bool {
         && !is_applied(facts, channel)
 }
 
-/// Checks that `source` can send everything that a replica has received and not applied. The error is a predicate for the source.
+/// Checks that `source` can send everything that a replica has received and not applied. The error completes
+/// a sentence whose subject is the source.
 pub fn can_resend(source: &ServerFacts, facts: &ServerFacts, channel: &Channel) -> Result<(), String> {
     let lacks = channel.received.subtract(&facts.executed).subtract(&source.executed);
     let lacks = lacks

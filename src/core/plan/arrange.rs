@@ -1,7 +1,9 @@
-//! Who replicates from whom, as it is wished: any set of edges becomes stages of jobs, or a refusal with its numbers.
+//! Plans topology changes: turns the requested source of each replica into stages of jobs, or into a refusal
+//! that gives the reasons.
 //!
-//! No state on the way has a ring (`way`), and each edge on it is one of now or one of the end: those of the end are judged here
-//! ([`rules`]).
+//! No intermediate topology contains a replication loop (see `move_order`). Each of its edges belongs to
+//! either the current or the requested topology, so only the requested edges need to be checked, which
+//! [`rules`] does.
 
 pub mod acks;
 pub mod apart;
@@ -38,25 +40,25 @@ use crate::{
     model::server::ServerId,
 };
 
-/// The wish: a server, and whom it is to replicate from. Who is not named stays.
+/// The requested source of each server. Servers that are not listed keep their source.
 pub type Edges = BTreeMap<ServerId, ServerId>;
 
-/// What is to be done; nothing where all is as wished.
+/// The jobs that carry out a request. The plan is empty if nothing needs to change.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
-    /// The jobs; those of a stage are done side by side.
+    /// The stages run one after another, and the jobs of a stage run in parallel.
     pub stages: Vec<Vec<Job>>,
-    /// Servers through which the moved ones will replicate, and that stay where they are.
+    /// Servers that are not moved, but through which the moved servers will replicate.
     pub through: BTreeSet<ServerId>,
 }
 
 impl Plan {
-    /// The operation that does all of it or nothing, and takes nobody out. `wish`: in words.
-    pub fn into_operation(self, cluster: &Cluster, wish: String) -> StartOperation {
+    /// Converts the plan into an all-or-nothing operation that drains no server.
+    pub fn into_operation(self, cluster: &Cluster, description: String) -> StartOperation {
         StartOperation {
             cluster: cluster.id.clone(),
             epoch: cluster.epoch,
-            wish,
+            wish: description,
             stages: self.stages,
             through: self.through,
             drained: BTreeSet::new(),
@@ -66,25 +68,26 @@ impl Plan {
     }
 }
 
-/// Plans a wish.
-pub fn plan(fleet: &Fleet<'_>, wish: &Edges) -> Result<Plan, Refusal> {
-    let way = Way::new(fleet, wish);
-    let (mut plan, mut wrong) = (Plan::default(), Vec::new());
-    for (server, to) in wish {
-        let (seat, source) = (fleet.seat(server)?, fleet.seat(to)?);
-        if seat.source == Some(to) {
+/// Plans the moves that give each server its requested source.
+pub fn plan(topology: &Fleet<'_>, requested: &Edges) -> Result<Plan, Refusal> {
+    let order = Way::new(topology, requested);
+    let (mut plan, mut refusals) = (Plan::default(), Vec::new());
+    for (server, to) in requested {
+        let (replica, source) = (topology.seat(server)?, topology.seat(to)?);
+        if replica.source == Some(to) {
             continue;
         }
-        if let Err(why) = rules::may_follow_on(&way, seat, source) {
-            wrong.push(why);
+        if let Err(reason) = rules::may_follow_on(&order, replica, source) {
+            refusals.push(reason);
             continue;
         }
-        let Some(stage) = way.stage_of(server) else {
-            // Who only stands below a ring leaves it to those in it to say so.
-            if way.above(server).any(|source| source == server) {
-                let (server, to) = (fleet.name(server), fleet.name(to));
-                wrong.push(format!(
-                    "{server} cannot replicate from {to}, which would replicate from {server}"
+        let Some(stage) = order.stage_of(server) else {
+            // A server that is merely downstream of a loop adds no reason; the servers in the loop report it.
+            if order.above(server).any(|source| source == server) {
+                let (server, to) = (topology.name(server), topology.name(to));
+                refusals.push(format!(
+                    "{server} cannot replicate from {to}, which would replicate from {server} \
+                     (replication loop)"
                 ));
             }
             continue;
@@ -92,21 +95,22 @@ pub fn plan(fleet: &Fleet<'_>, wish: &Edges) -> Result<Plan, Refusal> {
         if plan.stages.len() <= stage {
             plan.stages.resize(stage + 1, Vec::new());
         }
-        plan.stages[stage].push(job(fleet, server, to)?);
-        let needed = way.above(server).chain(position::guide(&way, seat, source));
-        plan.through.extend(needed.filter(|other| way.stage_of(other).is_none()).cloned());
+        plan.stages[stage].push(job(topology, server, to)?);
+        let needed = order.above(server).chain(position::guide(&order, replica, source));
+        plan.through.extend(needed.filter(|other| order.stage_of(other).is_none()).cloned());
     }
-    plan.through.extend(way.passed.iter().copied().filter(|other| way.stage_of(other).is_none()).cloned());
-    if !wrong.is_empty() {
-        return Err(Refusal::CannotFollow { each: wrong });
+    plan.through
+        .extend(order.passed.iter().copied().filter(|other| order.stage_of(other).is_none()).cloned());
+    if !refusals.is_empty() {
+        return Err(Refusal::CannotFollow { each: refusals });
     }
     Ok(plan)
 }
 
-fn job(fleet: &Fleet<'_>, server: &ServerId, to: &ServerId) -> Result<Job, Refusal> {
-    let seat = fleet.seat(server)?;
-    // Who follows a source outside the cluster was refused.
-    let from = seat.source.cloned();
-    let deed = Deed::Follow { channel: seat.member.channel.clone(), from, to: to.clone() };
+fn job(topology: &Fleet<'_>, server: &ServerId, to: &ServerId) -> Result<Job, Refusal> {
+    let replica = topology.seat(server)?;
+    // A replica whose source is outside the cluster has already been refused.
+    let from = replica.source.cloned();
+    let deed = Deed::Follow { channel: replica.member.channel.clone(), from, to: to.clone() };
     Ok(Job { server: server.clone(), deed })
 }

@@ -1,4 +1,4 @@
-//! Taking servers out of replication, as jobs, or why not.
+//! Plans detaching replicas from their source.
 
 use super::{Plan, fleet::Fleet, rules};
 use crate::{
@@ -9,36 +9,38 @@ use crate::{
     model::server::ServerId,
 };
 
-/// Lets these servers replicate from nobody. Who follows them has no other source: nobody may.
-pub fn plan(fleet: &Fleet<'_>, servers: &[ServerId]) -> Result<Plan, Refusal> {
-    let (mut jobs, mut wrong) = (Vec::new(), Vec::new());
+/// Plans the jobs that remove the servers' replication channels. A server that has replicas is refused,
+/// because they would stop receiving transactions.
+pub fn plan(topology: &Fleet<'_>, servers: &[ServerId]) -> Result<Plan, Refusal> {
+    let (mut jobs, mut refusals) = (Vec::new(), Vec::new());
     for server in servers {
-        let seat = fleet.seat(server)?;
-        let address = &seat.member.address;
-        let Some(from) = seat.source else {
-            // Detached before.
-            match seat.member.channels {
-                0 if fleet.cluster.primary.as_ref() != Some(server) => {}
-                _ => wrong.push(format!("{address} replicates from no member of this cluster")),
+        let replica = topology.seat(server)?;
+        let address = &replica.member.address;
+        let Some(from) = replica.source else {
+            // A replica without a channel is already detached.
+            match replica.member.channels {
+                0 if topology.cluster.primary.as_ref() != Some(server) => {}
+                _ => refusals.push(format!("{address} does not replicate from a member of this cluster")),
             }
             continue;
         };
-        if let Err(why) = rules::may_leave(seat) {
-            wrong.push(why);
+        if let Err(why) = rules::may_leave(replica) {
+            refusals.push(why);
         }
-        let below: Vec<String> =
-            fleet.replicas_of(server).map(|seat| seat.member.address.to_string()).collect();
-        if !below.is_empty() {
-            wrong.push(format!(
-                "{address} has replicas ({}), which would get nothing new; `quorate drain {address}` moves them first",
-                below.join(", ")
+        let downstream: Vec<String> =
+            topology.replicas_of(server).map(|replica| replica.member.address.to_string()).collect();
+        if !downstream.is_empty() {
+            refusals.push(format!(
+                "{address} has replicas ({}), which would stop receiving transactions; move them \
+                 first with `quorate drain {address}`",
+                downstream.join(", ")
             ));
         }
-        let deed = Deed::Leave { channel: seat.member.channel.clone(), from: from.clone() };
+        let deed = Deed::Leave { channel: replica.member.channel.clone(), from: from.clone() };
         jobs.push(Job { server: server.clone(), deed });
     }
-    if !wrong.is_empty() {
-        return Err(Refusal::CannotFollow { each: wrong });
+    if !refusals.is_empty() {
+        return Err(Refusal::CannotFollow { each: refusals });
     }
     let stages = if jobs.is_empty() { Vec::new() } else { vec![jobs] };
     Ok(Plan { stages, ..Plan::default() })

@@ -1,4 +1,4 @@
-//! What a server is told to do where it stands, as jobs, or why not.
+//! Plans commands that act on one server without changing its place in the topology.
 
 use super::{
     Plan, errant,
@@ -14,64 +14,62 @@ use crate::{
     model::{policy::OnWritableReplica, server::ServerId},
 };
 
-/// What a person asks of one server.
+/// An operator's request for one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Want {
-    /// Both threads run.
+    /// Starts the receiver and the applier.
     Start,
-    /// Both threads stand.
+    /// Stops the receiver and the applier.
     Stop,
-    /// Both threads begin anew.
+    /// Stops and then starts both replication threads.
     Restart,
-    /// Clients' writes are refused, or taken.
+    /// Makes the server read-only (`true`) or writable (`false`).
     ReadOnly(bool),
-    /// What comes is applied so many seconds late.
+    /// Sets the replication delay, in seconds.
     Delay(u64),
-    /// A new binlog begins.
+    /// Rotates the binlog.
     FlushLogs,
-    /// Binlogs that no replica needs are deleted; up to this one, where it is named.
+    /// Purges the binlogs before the named file or, if the name is empty, all that no replica needs.
     PurgeLogs(String),
-    /// The transaction on which the applier stopped is left out.
+    /// Skips the transaction on which the applier failed.
     Skip,
-    /// What was received and not applied is received anew.
+    /// Discards the unapplied relay log and fetches it again from the source.
     ReceiveAnew,
-    /// The primary replicates from it, too, or no more.
+    /// Makes the primary also replicate from this server (co-primaries), or ends that.
     Pair(bool),
-    /// What it alone holds becomes known to the cluster, as empty transactions.
+    /// Commits an empty transaction on the primary for each of the server's errant GTIDs.
     AdoptErrant,
-    /// It forgets the names of what it alone holds.
+    /// Removes the errant GTIDs from the server's executed set.
     RebuildErrant,
-    /// It replicates with the account of the nodes' files.
+    /// Makes the server replicate with the account that the nodes' configuration files specify.
     RenewAccount,
-    /// It acknowledges what it receives, or not.
+    /// Switches the replica side of semi-sync on or off.
     Acknowledge(bool),
 }
 
-/// The plan, and the wish in words.
+/// Returns the plan and a human-readable description of the request.
 pub fn plan(
     state: &State,
-    fleet: &Fleet<'_>,
+    topology: &Fleet<'_>,
     server: &ServerId,
-    want: &Want,
+    request: &Want,
 ) -> Result<(Plan, String), Refusal> {
-    if let Want::Pair(on) = want {
-        return pair::plan(state, fleet, server, *on);
+    if let Want::Pair(on) = request {
+        return pair::plan(state, topology, server, *on);
     }
-    let seat = fleet.seat(server)?;
-    let name = &seat.member.address;
-    if seat.member.is_binlog_server()
-        && !matches!(want, Want::Start | Want::Stop | Want::Restart | Want::PurgeLogs(_))
+    let entry = topology.seat(server)?;
+    let name = &entry.member.address;
+    if entry.member.is_binlog_server()
+        && !matches!(request, Want::Start | Want::Stop | Want::Restart | Want::PurgeLogs(_))
     {
-        let why = format!(
-            "{name} is a binlog server: it can be moved, stopped, started and purged, and nothing else"
-        );
+        let why = format!("{name} is a binlog server, which can only be moved, stopped, started and purged");
         return Err(Refusal::Invalid(why));
     }
     let job =
         |chore: Chore, back: Option<Chore>| Job { server: server.clone(), deed: Deed::Tend { chore, back } };
     let replicate =
-        |on: bool| -> Result<Chore, Refusal> { Ok(Chore::Replicate { channel: its_channel(seat)?, on }) };
-    let (jobs, words) = match want {
+        |on: bool| -> Result<Chore, Refusal> { Ok(Chore::Replicate { channel: its_channel(entry)?, on }) };
+    let (jobs, description) = match request {
         Want::Start => (vec![job(replicate(true)?, None)], format!("start replication on {name}")),
         Want::Stop => {
             (vec![job(replicate(false)?, Some(replicate(true)?))], format!("stop replication on {name}"))
@@ -81,120 +79,126 @@ pub fn plan(
             format!("restart replication on {name}"),
         ),
         Want::ReadOnly(on) => {
-            stays_open(state, fleet, seat, *on)?;
+            stays_open(state, topology, entry, *on)?;
             let text = if *on { "read-only" } else { "writable" };
             (vec![job(Chore::ReadOnly { on: *on }, None)], format!("make {name} {text}"))
         }
         Want::Delay(seconds) => {
-            let channel = its_channel(seat)?;
-            let before = seat.receives().map_or(0, |channel| channel.delay_s);
+            let channel = its_channel(entry)?;
+            let before = entry.receives().map_or(0, |channel| channel.delay_s);
             let back = Chore::Delay { channel: channel.clone(), seconds: before };
-            let text = format!("let {name} apply {seconds} s late");
+            let text = format!("set the replication delay of {name} to {seconds} s");
             (vec![job(Chore::Delay { channel, seconds: *seconds }, Some(back))], text)
         }
-        Want::FlushLogs => (vec![job(Chore::FlushLogs, None)], format!("begin a new binlog on {name}")),
+        Want::FlushLogs => (vec![job(Chore::FlushLogs, None)], format!("rotate the binlog on {name}")),
         Want::PurgeLogs(until) => {
-            let before = purge::first_kept(fleet, seat, until)?;
+            let before = purge::first_kept(topology, entry, until)?;
             let text = format!("delete the binlogs of {name} before {before}");
             let is_checked = state.feature_level >= DESIRED_STATE_LEVEL;
-            let delayed = if is_checked { purge::delayed_replicas(fleet, seat) } else { Vec::new() };
+            let delayed = if is_checked { purge::delayed_replicas(topology, entry) } else { Vec::new() };
             (vec![job(Chore::PurgeLogs { before, delayed }, None)], text)
         }
         Want::Skip => {
-            let channel = its_channel(seat)?;
-            stopped_on(seat)?;
+            let channel = its_channel(entry)?;
+            stopped_on(entry)?;
             (vec![job(Chore::Skip { channel }, None)], format!("skip a transaction on {name}"))
         }
         Want::ReceiveAnew => {
-            let channel = its_channel(seat)?;
-            source_has_all(fleet, seat)?;
-            (vec![job(Chore::ReceiveAnew { channel }, None)], format!("let {name} receive anew"))
+            let channel = its_channel(entry)?;
+            source_has_all(topology, entry)?;
+            (vec![job(Chore::ReceiveAnew { channel }, None)], format!("fetch the relay log of {name} again"))
         }
         Want::Pair(_) => unreachable!("planned above"),
         Want::RebuildErrant => (
-            errant::rebuilt(fleet, seat, its_channel(seat)?)?,
-            format!("let {name} forget what it alone holds"),
+            errant::rebuilt(topology, entry, its_channel(entry)?)?,
+            format!("remove the errant GTIDs from {name}"),
         ),
         Want::RenewAccount => {
-            let source = seat.source.ok_or_else(|| {
-                Refusal::Invalid(format!("{name} replicates from no member of this cluster"))
+            let source = entry.source.ok_or_else(|| {
+                Refusal::Invalid(format!("{name} does not replicate from a member of this cluster"))
             })?;
-            let options =
-                SourceOptions::of(&fleet.seat(source)?.member.address, state.policy_of(&fleet.cluster.id));
-            let chore = Chore::RenewAccount { channel: its_channel(seat)?, options };
-            (vec![job(chore, None)], format!("give {name} the replication account anew"))
+            let options = SourceOptions::of(
+                &topology.seat(source)?.member.address,
+                state.policy_of(&topology.cluster.id),
+            );
+            let chore = Chore::RenewAccount { channel: its_channel(entry)?, options };
+            (vec![job(chore, None)], format!("update the replication account on {name}"))
         }
         Want::Acknowledge(on) => {
-            let jobs = match seat.facts.is_some() && fleet.acknowledges(server) == *on {
+            let jobs = match entry.facts.is_some() && topology.acknowledges(server) == *on {
                 true => Vec::new(),
-                false => vec![job(Chore::Acknowledge { channel: its_channel(seat)?, on: *on }, None)],
+                false => vec![job(Chore::Acknowledge { channel: its_channel(entry)?, on: *on }, None)],
             };
-            (jobs, format!("let {name} acknowledge {}", if *on { "what it receives" } else { "nothing" }))
+            (jobs, format!("switch semi-sync acknowledgements {} for {name}", if *on { "on" } else { "off" }))
         }
-        Want::AdoptErrant => (errant::adopted(fleet, seat)?, format!("make known what {name} alone holds")),
+        Want::AdoptErrant => (
+            errant::adopted(topology, entry)?,
+            format!("commit empty transactions for the errant GTIDs of {name}"),
+        ),
     };
     let plan = Plan { stages: jobs.into_iter().map(|job| vec![job]).collect(), ..Plan::default() };
-    Ok((plan, words))
+    Ok((plan, description))
 }
 
-fn its_channel(seat: &Seat<'_>) -> Result<String, Refusal> {
-    let address = &seat.member.address;
-    match seat.facts.map(|facts| &facts.channels[..]) {
-        None => Err(Refusal::Invalid(format!("{address} does not answer"))),
-        Some([]) => Err(Refusal::Invalid(format!("{address} is no replica"))),
+fn its_channel(entry: &Seat<'_>) -> Result<String, Refusal> {
+    let address = &entry.member.address;
+    match entry.facts.map(|facts| &facts.channels[..]) {
+        None => Err(Refusal::Invalid(format!("{address} is unreachable"))),
+        Some([]) => Err(Refusal::Invalid(format!("{address} is not a replica"))),
         Some([channel]) => Ok(channel.name.clone()),
         Some(many) => Err(Refusal::Invalid(format!(
-            "{address} has {} sources, and several are never changed",
+            "{address} has {} sources; Quorate does not change multi-source replicas",
             many.len()
         ))),
     }
 }
 
-/// A replica that is opened would be closed again at once, and its writes would make it errant.
-fn stays_open(state: &State, fleet: &Fleet<'_>, seat: &Seat<'_>, on: bool) -> Result<(), Refusal> {
-    let is_primary = fleet.cluster.primary.as_ref() == Some(&seat.member.server);
+/// Refuses to make a replica writable if policy would make it read-only again at once. Writes on it would be
+/// errant.
+fn stays_open(state: &State, topology: &Fleet<'_>, entry: &Seat<'_>, on: bool) -> Result<(), Refusal> {
+    let is_primary = topology.cluster.primary.as_ref() == Some(&entry.member.server);
     match on
         || is_primary
-        || state.policy_of(&fleet.cluster.id).on_writable_replica == OnWritableReplica::Tell
+        || state.policy_of(&topology.cluster.id).on_writable_replica == OnWritableReplica::Tell
     {
         true => Ok(()),
         false => Err(Refusal::Invalid(format!(
-            "{} is not the primary and would be closed again at once; `quorate policy set on_writable_replica=tell` leaves such servers \
-             to people",
-            seat.member.address
+            "{} is not the primary and would be made read-only again at once; to allow writable \
+             replicas, run `quorate policy set on_writable_replica=tell`",
+            entry.member.address
         ))),
     }
 }
 
-/// Only a broken applier is helped by leaving something out.
-fn stopped_on(seat: &Seat<'_>) -> Result<(), Refusal> {
-    let channel = seat.receives();
+/// Checks that the applier has stopped on an error, because otherwise there is nothing to skip.
+fn stopped_on(entry: &Seat<'_>) -> Result<(), Refusal> {
+    let channel = entry.receives();
     match channel.is_some_and(|channel| !channel.applier_running && channel.applier_error.is_some()) {
         true => Ok(()),
         false => {
             let why = format!(
-                "the applier of {} did not stop on an error: there is nothing to skip",
-                seat.member.address
+                "the SQL thread of {} did not stop on an error: there is nothing to skip",
+                entry.member.address
             );
             Err(Refusal::Invalid(why))
         }
     }
 }
 
-/// What is thrown away must be there to be sent again.
-fn source_has_all(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<(), Refusal> {
-    let address = &seat.member.address;
-    let source = seat.source.and_then(|source| fleet.seat(source).ok());
-    let Some((source, above)) = source.and_then(|source| Some((source, source.facts?))) else {
+/// Checks that the source can resend the relay log that is about to be discarded.
+fn source_has_all(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<(), Refusal> {
+    let address = &entry.member.address;
+    let source = entry.source.and_then(|source| topology.seat(source).ok());
+    let Some((source, source_facts)) = source.and_then(|source| Some((source, source.facts?))) else {
         return Err(Refusal::Invalid(format!(
-            "the source of {address} does not answer, and could send nothing again"
+            "the source of {address} is unreachable, so the relay log could not be fetched again"
         )));
     };
-    match seat.facts.and_then(|facts| above.has_purged_for(&facts.executed)) {
+    match entry.facts.and_then(|facts| source_facts.has_purged_for(&facts.executed)) {
         None => Ok(()),
-        Some(gone) => {
+        Some(purged) => {
             let why = format!(
-                "{address} has not applied {gone}, which {} has purged from its binlogs",
+                "{address} has not applied {purged}, which {} has purged from its binlogs",
                 source.member.address
             );
             Err(Refusal::Invalid(why))

@@ -16,14 +16,15 @@ pub(super) enum Exposure {
 
 /// Returns how `server` is affected. Sources for which `is_bypassed` holds do not count, because they lose their replicas.
 pub(super) fn exposure(
-    fleet: &Fleet<'_>,
+    topology: &Fleet<'_>,
     server: &ServerId,
     is_bypassed: impl Fn(&ServerId) -> bool,
 ) -> Exposure {
-    let counts = |source: &&ServerId| fleet.cluster.primary.as_ref() != Some(source) && !is_bypassed(source);
-    if fleet.in_downtime.contains(server) {
+    let counts =
+        |source: &&ServerId| topology.cluster.primary.as_ref() != Some(source) && !is_bypassed(source);
+    if topology.in_downtime.contains(server) {
         Exposure::Itself
-    } else if ancestors(fleet, server).filter(counts).any(|source| fleet.in_downtime.contains(source)) {
+    } else if ancestors(topology, server).filter(counts).any(|source| topology.in_downtime.contains(source)) {
         Exposure::Upstream
     } else {
         Exposure::None
@@ -31,34 +32,35 @@ pub(super) fn exposure(
 }
 
 /// Returns the servers through which `server` replicates, nearest first.
-pub(super) fn ancestors<'a>(fleet: &Fleet<'a>, server: &ServerId) -> impl Iterator<Item = &'a ServerId> {
-    iter::successors(fleet.source_of(server), |source| fleet.source_of(source)).take(fleet.len())
+pub(super) fn ancestors<'a>(topology: &Fleet<'a>, server: &ServerId) -> impl Iterator<Item = &'a ServerId> {
+    iter::successors(topology.source_of(server), |source| topology.source_of(source)).take(topology.len())
 }
 
-/// Returns the new source of a replica whose source is drained. That is `nearest`, unless it is in downtime and the replica can
-/// follow a server further up, or a replica of such a server, that is not.
+/// Returns the new source of a replica whose source is drained. That is `nearest`, unless `nearest` is in
+/// downtime and there is an alternative that is not: a server further upstream, or a replica of such a
+/// server.
 pub(super) fn source_after_drain(
-    fleet: &Fleet<'_>,
+    topology: &Fleet<'_>,
     replica: &ServerId,
     nearest: &ServerId,
     drained: &[ServerId],
 ) -> ServerId {
-    let Some(seat) = fleet.seat(replica).ok().filter(|_| fleet.in_downtime.contains(nearest)) else {
+    let Some(entry) = topology.seat(replica).ok().filter(|_| topology.in_downtime.contains(nearest)) else {
         return nearest.clone();
     };
     let above: Vec<&ServerId> =
-        ancestors(fleet, replica).filter(|source| !drained.contains(source)).collect();
-    let beside = above.iter().flat_map(|source| fleet.replicas_of(source));
-    let candidates = above.iter().filter_map(|source| fleet.seat(source).ok()).chain(beside);
-    let will_do = |source: &&Seat<'_>| {
+        ancestors(topology, replica).filter(|source| !drained.contains(source)).collect();
+    let beside = above.iter().flat_map(|source| topology.replicas_of(source));
+    let candidates = above.iter().filter_map(|source| topology.seat(source).ok()).chain(beside);
+    let is_eligible = |source: &&Seat<'_>| {
         let server = &source.member.server;
         !drained.contains(server)
-            && !fleet.in_downtime.contains(server)
-            && rules::may_follow(fleet, seat, source).is_ok()
+            && !topology.in_downtime.contains(server)
+            && rules::may_follow(topology, entry, source).is_ok()
     };
     let best = candidates
-        .filter(will_do)
-        .min_by_key(|source| exposure(fleet, &source.member.server, |server| drained.contains(server)));
+        .filter(is_eligible)
+        .min_by_key(|source| exposure(topology, &source.member.server, |server| drained.contains(server)));
     best.map_or(nearest, |source| &source.member.server).clone()
 }
 
@@ -93,36 +95,38 @@ mod tests {
         let pause = Pause { by: String::new(), why: String::new(), until_ms: u64::MAX };
         let downtimes = downtimes.iter().map(|n| (id(*n), pause.clone())).collect();
         let state = State { downtimes, ..State::default() };
-        let fleet = Fleet::new(&cluster, &facts).by(&state);
-        let edges = edges(&state, &fleet);
-        assert!(plan(&fleet, &edges).is_ok());
+        let topology = Fleet::new(&cluster, &facts).by(&state);
+        let edges = edges(&state, &topology);
+        assert!(plan(&topology, &edges).is_ok());
         edges.values().map(|source| cluster.members[source].identity.server_id).collect()
     }
 
     #[test]
     fn replicas_of_a_dead_source_avoid_servers_in_downtime() {
-        let rescued = |sources: &[u32], downtimes: &[u32]| {
-            new_sources(sources, downtimes, |_, fleet| {
-                rescue::plan(fleet, &BTreeSet::from([id(3)]), |_| None).edges
+        let relocated = |sources: &[u32], downtimes: &[u32]| {
+            new_sources(sources, downtimes, |_, topology| {
+                rescue::plan(topology, &BTreeSet::from([id(3)]), |_| None).edges
             })
         };
-        assert_eq!(rescued(&[1, 1, 3], &[]), [2]);
-        assert_eq!(rescued(&[1, 1, 3], &[2]), [1], "not the sibling");
-        assert_eq!(rescued(&[1, 2, 3, 2], &[2]), [1], "neither the server above nor its other replica");
-        assert_eq!(rescued(&[1, 1, 3], &[1, 2, 3]), [2], "no other server will do");
+        assert_eq!(relocated(&[1, 1, 3], &[]), [2]);
+        assert_eq!(relocated(&[1, 1, 3], &[2]), [1], "not the sibling");
+        assert_eq!(relocated(&[1, 2, 3, 2], &[2]), [1], "neither the server above nor its other replica");
+        assert_eq!(relocated(&[1, 1, 3], &[1, 2, 3]), [2], "no other server will do");
     }
 
     #[test]
     fn drain_and_regroup_avoid_servers_in_downtime() {
-        let asked = |sources: &[u32], downtimes: &[u32], wish: Ask| {
-            new_sources(sources, downtimes, |state, fleet| ask::edges(state, fleet, &wish).unwrap().0)
+        let sources_after = |sources: &[u32], downtimes: &[u32], request: Ask| {
+            new_sources(sources, downtimes, |state, topology| {
+                ask::edges(state, topology, &request).unwrap().0
+            })
         };
         let drain = || Ask::Drain { servers: vec![id(3)] };
-        assert_eq!(asked(&[1, 2, 3], &[3], drain()), [2]);
-        assert_eq!(asked(&[1, 2, 3], &[2, 3], drain()), [1]);
-        assert_eq!(asked(&[1, 1, 3], &[1, 3], drain()), [2]);
-        assert_eq!(asked(&[1, 2, 3], &[1, 2, 3], drain()), [2], "no other server will do");
-        assert_eq!(asked(&[1, 1], &[], Ask::Regroup { of: id(1) }), [2]);
-        assert_eq!(asked(&[1, 1], &[2], Ask::Regroup { of: id(1) }), [3]);
+        assert_eq!(sources_after(&[1, 2, 3], &[3], drain()), [2]);
+        assert_eq!(sources_after(&[1, 2, 3], &[2, 3], drain()), [1]);
+        assert_eq!(sources_after(&[1, 1, 3], &[1, 3], drain()), [2]);
+        assert_eq!(sources_after(&[1, 2, 3], &[1, 2, 3], drain()), [2], "no other server will do");
+        assert_eq!(sources_after(&[1, 1], &[], Ask::Regroup { of: id(1) }), [2]);
+        assert_eq!(sources_after(&[1, 1], &[2], Ask::Regroup { of: id(1) }), [3]);
     }
 }

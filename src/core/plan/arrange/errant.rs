@@ -1,5 +1,6 @@
-//! Two ways to be rid of transactions that one server holds alone: the cluster learns their names, or the server forgets them. What they
-//! wrote stays where it is.
+//! Plans the two ways to resolve errant transactions: committing empty transactions with the same GTIDs on
+//! the primary, or removing the GTIDs from the server that has them. Neither undoes the rows that the
+//! transactions changed.
 
 use super::{
     fleet::{Fleet, Seat},
@@ -17,17 +18,19 @@ use crate::{
     },
 };
 
-/// Most transactions that are made known at once.
+/// The maximum number of empty transactions that one request commits.
 const ADOPTED_MAX: u64 = 1_000;
 
-/// Under the same names the primary commits empty transactions: no server asks for them any more.
-pub fn adopted(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<Vec<Job>, Refusal> {
-    let (primary, set) = held_alone(fleet, seat)?;
+/// Plans committing empty transactions with the errant GTIDs on the primary, so that they are no longer
+/// errant.
+pub fn adopted(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<Vec<Job>, Refusal> {
+    let (primary, set) = held_alone(topology, entry)?;
     match GtidSet::empty(Flavor::MySql).lacks(&set) {
         0 => Ok(Vec::new()),
         number if number > ADOPTED_MAX => Err(Refusal::Invalid(format!(
-            "{} holds {number} transactions that the primary lacks ({ADOPTED_MAX} are made known at most): build it anew",
-            seat.member.address
+            "{} has {number} transactions that the primary lacks, and at most {ADOPTED_MAX} can be \
+             adopted; rebuild it from a backup",
+            entry.member.address
         ))),
         _ => Ok(vec![Job {
             server: primary,
@@ -36,55 +39,56 @@ pub fn adopted(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<Vec<Job>, Refusal> 
     }
 }
 
-/// The server's set is made anew without them, which costs its binlogs.
-pub fn rebuilt(fleet: &Fleet<'_>, seat: &Seat<'_>, channel: String) -> Result<Vec<Job>, Refusal> {
-    let (server, address) = (&seat.member.server, &seat.member.address);
-    let (_, set) = held_alone(fleet, seat)?;
+/// Plans resetting the server's executed GTID set to one without the errant GTIDs. This deletes its binlogs.
+pub fn rebuilt(topology: &Fleet<'_>, entry: &Seat<'_>, channel: String) -> Result<Vec<Job>, Refusal> {
+    let (server, address) = (&entry.member.server, &entry.member.address);
+    let (_, set) = held_alone(topology, entry)?;
     if set.is_empty() {
         return Ok(Vec::new());
     }
-    let source = seat.source.and_then(|source| fleet.seat(source).ok()?.facts);
+    let source = entry.source.and_then(|source| topology.seat(source).ok()?.facts);
     let checks = [
         (
-            fleet.primary().is_some_and(|primary| !primary.channels.is_empty()),
-            "the primary has a source, from which they may have come a moment ago",
+            topology.primary().is_some_and(|primary| !primary.channels.is_empty()),
+            "the primary itself replicates from a source, from which they may just have arrived",
         ),
         (
-            fleet.replicas_of(server).next().is_some(),
-            "its replicas need its binlogs; `quorate drain` moves them away",
+            topology.replicas_of(server).next().is_some(),
+            "its replicas need its binlogs; move them away with `quorate drain`",
         ),
         (
-            seat.receives().is_none_or(|found| !found.by_gtid || !found.replicates() || found.delay_s > 0),
-            "it must replicate by GTID and without a delay, so that all is applied first",
+            entry.receives().is_none_or(|found| !found.by_gtid || !found.replicates() || found.delay_s > 0),
+            "it must be replicating by GTID and without a delay, so that its relay log is applied first",
         ),
         (
-            source.is_none_or(|above| !set.subtract(&above.in_hand()).contains(&set)),
-            "its source may hold them too, and would send them again; move it below the primary",
+            source.is_none_or(|source_facts| !set.subtract(&source_facts.in_hand()).contains(&set)),
+            "its source may have them too, and would send them again; move it below the primary",
         ),
     ];
     if let Some((_, why)) = checks.iter().find(|(wrong, _)| *wrong) {
-        return Err(Refusal::Invalid(format!("{address} cannot forget {set}: {why}")));
+        return Err(Refusal::Invalid(format!("cannot remove {set} from {address}: {why}")));
     }
-    // Nothing takes it back: one whose set is not whole must not be started.
+    // There is no rollback: a server whose GTID set was only partly restored must not be started.
     Ok(vec![Job {
         server: server.clone(),
         deed: Deed::Tend { chore: Chore::RebuildWithout { channel, set }, back: None },
     }])
 }
 
-/// The primary, and what it lacks.
-fn held_alone(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<(ServerId, GtidSet), Refusal> {
+/// Returns the primary's ID and the server's errant transactions.
+fn held_alone(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<(ServerId, GtidSet), Refusal> {
     let invalid = |why: String| Err(Refusal::Invalid(why));
-    let address = &seat.member.address;
-    let (Some(primary), Some(of_primary), Some(facts)) =
-        (&fleet.cluster.primary, fleet.primary(), seat.facts)
+    let address = &entry.member.address;
+    let (Some(primary), Some(primary_facts), Some(facts)) =
+        (&topology.cluster.primary, topology.primary(), entry.facts)
     else {
-        return invalid(format!("{address} or the primary does not answer"));
+        return invalid(format!("{address} or the primary is unreachable"));
     };
-    if fleet.cluster.flavor == Flavor::MariaDb {
+    if topology.cluster.flavor == Flavor::MariaDb {
         return invalid(format!(
-            "MariaDB keeps no names of single transactions: build {address} anew from a backup of the primary"
+            "MariaDB does not track individual GTIDs, so they cannot be adopted or removed; rebuild \
+             {address} from a backup of the primary"
         ));
     }
-    Ok((primary.clone(), rules::errant(facts, of_primary)))
+    Ok((primary.clone(), rules::errant(facts, primary_facts)))
 }

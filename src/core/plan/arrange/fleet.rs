@@ -1,4 +1,4 @@
-//! A cluster as its servers describe it now: who follows whom, and what each can do.
+//! The planner's view of a cluster: each member's source, combined with its latest probed facts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,51 +15,52 @@ use crate::{
     },
 };
 
-/// A server in its place.
+/// One server in the replication topology.
 #[derive(Debug)]
 pub struct Seat<'a> {
-    /// The record of it.
+    /// The server's record in the replicated state.
     pub member: &'a Member,
-    /// What it says; `None` where it does not answer.
+    /// The probed facts, or `None` if the server is unreachable.
     pub facts: Option<&'a ServerFacts>,
-    /// Whom it replicates from, where that is a member.
+    /// The server's source, if that is a member of the cluster.
     pub source: Option<&'a ServerId>,
 }
 
 impl Seat<'_> {
-    /// The channel by which it belongs to the cluster.
+    /// Returns the replication channel that connects the server to this cluster.
     pub fn receives(&self) -> Option<&Channel> {
         self.facts?.channels.iter().find(|channel| channel.name == self.member.channel)
     }
 }
 
-/// All of them.
+/// The replication topology of one cluster.
 #[derive(Debug)]
 pub struct Fleet<'a> {
-    /// The record.
+    /// The cluster's record in the replicated state.
     pub cluster: &'a Cluster,
     seats: BTreeMap<&'a ServerId, Seat<'a>>,
-    /// The binlogs have marks, by which those without GTID find their place.
+    /// Whether the binlogs contain Pseudo-GTID markers, by which replicas without GTIDs can be moved.
     pub marked: bool,
-    /// A replica that takes writes is about to be closed, and may be set aside for them.
+    /// Whether policy makes writable replicas read-only. Such a replica may be quarantined for its writes, so
+    /// it is not a safe source.
     pub closes_replicas: bool,
-    /// Whom other operations change: nothing counts on their acknowledgements.
+    /// Servers that other operations are changing. No plan relies on their acknowledgements.
     pub in_work: BTreeSet<&'a ServerId>,
-    /// Servers in downtime. They only become a new source if no other server will do.
+    /// Servers in downtime. They become a new source only if no other server is eligible.
     pub in_downtime: BTreeSet<&'a ServerId>,
 }
 
 impl<'a> Fleet<'a> {
-    /// `facts`: of those that answer. Who follows whom is told by the record: what was read a moment ago may be older than the last
-    /// move.
+    /// Builds the topology from the cluster's record and the facts of the reachable servers. Sources are
+    /// taken from the record, because the facts may predate the last move.
     pub fn new(cluster: &'a Cluster, facts: &'a BTreeMap<ServerId, ServerFacts>) -> Self {
-        let seat = |member: &'a Member| {
+        let entry = |member: &'a Member| {
             let source = member.source.as_ref().filter(|_| cluster.primary.as_ref() != Some(&member.server));
             (&member.server, Seat { member, facts: facts.get(&member.server), source })
         };
         Self {
             cluster,
-            seats: cluster.members.values().map(seat).collect(),
+            seats: cluster.members.values().map(entry).collect(),
             marked: false,
             closes_replicas: false,
             in_work: BTreeSet::new(),
@@ -67,18 +68,22 @@ impl<'a> Fleet<'a> {
         }
     }
 
-    /// The same, where the facts were read for this very wish: the record learns a second later of a move by hand.
+    /// Takes each server's source from its facts instead of the record. Use this when the facts were read for
+    /// the current request: the record learns of a manual move only about a second later.
     pub fn as_they_say(mut self) -> Self {
-        for seat in self.seats.values_mut().filter(|seat| seat.source.is_some()) {
-            let source = seat.receives().and_then(|channel| self.cluster.source_of(channel));
-            seat.source = source.map(|member| &member.server).or(seat.source);
+        for entry in self.seats.values_mut().filter(|entry| entry.source.is_some()) {
+            let source = entry.receives().and_then(|channel| self.cluster.source_of(channel));
+            entry.source = source.map(|member| &member.server).or(entry.source);
         }
         self
     }
 
-    /// The same, by policy and by what is under way.
+    /// Adds the cluster's policy, downtimes and running operations.
     pub fn by(self, state: &'a State) -> Self {
-        let open = state.operations.values().filter(|it| it.cluster == self.cluster.id && !it.course.ended());
+        let open = state
+            .operations
+            .values()
+            .filter(|operation| operation.cluster == self.cluster.id && !operation.course.ended());
         let policy = state.policy_of(&self.cluster.id);
         Self {
             in_downtime: state.downtimes.keys().collect(),
@@ -89,17 +94,15 @@ impl<'a> Fleet<'a> {
         }
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.seats.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.seats.is_empty()
     }
 
-    /// A server.
+    /// Returns the server's entry, or a refusal if the server is not a member.
     pub fn seat(&self, server: &ServerId) -> Result<&Seat<'a>, Refusal> {
         self.seats.get(server).ok_or_else(|| Refusal::Unknown {
             what: "server".into(),
@@ -108,29 +111,28 @@ impl<'a> Fleet<'a> {
         })
     }
 
-    /// Whom it follows.
     pub fn source_of(&self, server: &ServerId) -> Option<&'a ServerId> {
         self.seats.get(server)?.source
     }
 
-    /// Who follows it.
+    /// Returns the server's direct replicas.
     pub fn replicas_of<'b>(&'b self, server: &'b ServerId) -> impl Iterator<Item = &'b Seat<'a>> {
-        self.seats.values().filter(move |seat| seat.source == Some(server))
+        self.seats.values().filter(move |entry| entry.source == Some(server))
     }
 
-    /// Its address.
+    /// Returns the server's address, or its ID if it is not a member.
     pub fn name(&self, server: &ServerId) -> String {
-        self.seats.get(server).map_or_else(|| server.0.clone(), |seat| seat.member.address.to_string())
+        self.seats.get(server).map_or_else(|| server.0.clone(), |entry| entry.member.address.to_string())
     }
 
-    /// What the primary says.
+    /// Returns the primary's facts, if it is reachable.
     pub fn primary(&self) -> Option<&'a ServerFacts> {
         self.seats.get(self.cluster.primary.as_ref()?)?.facts
     }
 
-    /// Whether a commit that waits would be acknowledged by it.
+    /// Returns whether the server has the replica side of semi-sync enabled.
     pub fn acknowledges(&self, server: &ServerId) -> bool {
-        let facts = self.seats.get(server).and_then(|seat| seat.facts);
+        let facts = self.seats.get(server).and_then(|entry| entry.facts);
         facts.is_some_and(|facts| facts.semi_sync.replica_enabled == Some(true))
     }
 }

@@ -34,60 +34,62 @@ pub struct Connected<'a, 'b> {
 }
 
 impl<'a, 'b> Connected<'a, 'b> {
-    /// Collects them. A replica that another operation or a standing order is changing is left out.
-    pub fn of(state: &State, fleet: &'b Fleet<'a>) -> Self {
-        let is_connected = |seat: &&Seat<'_>| {
-            let server = &seat.member.server;
-            seat.member.state == MemberState::Normal
-                && !seat.member.is_binlog_server()
-                && !fleet.in_work.contains(server)
+    /// Collects the connected replicas. A replica that another operation, a pending fence or a rejoin task is
+    /// changing is left out.
+    pub fn of(state: &State, topology: &'b Fleet<'a>) -> Self {
+        let is_connected = |replica: &&Seat<'_>| {
+            let server = &replica.member.server;
+            replica.member.state == MemberState::Normal
+                && !replica.member.is_binlog_server()
+                && !topology.in_work.contains(server)
                 && state.order_of(server).is_none()
-                && seat.facts.is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
-                && seat.receives().is_some_and(|channel| channel.receiver == Receiver::Running)
+                && replica.facts.is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
+                && replica.receives().is_some_and(|channel| channel.receiver == Receiver::Running)
         };
-        let direct = fleet.cluster.primary.iter().flat_map(|primary| fleet.replicas_of(primary));
+        let direct = topology.cluster.primary.iter().flat_map(|primary| topology.replicas_of(primary));
         let mut all: Vec<&Seat<'_>> = direct.filter(is_connected).collect();
-        all.sort_by_key(|seat| {
-            let server = &seat.member.server;
-            let is_switched_off = fleet.cluster.desired.ackers.get(server) == Some(&false);
+        all.sort_by_key(|replica| {
+            let server = &replica.member.server;
+            let is_switched_off = topology.cluster.desired.ackers.get(server) == Some(&false);
             (
                 state.downtimes.contains_key(server),
                 is_switched_off,
                 state.rule_of(server),
-                &seat.member.address,
+                &replica.member.address,
             )
         });
-        let acknowledges = |seat: &&Seat<'_>| seat.facts.is_some_and(|facts| is_in_effect(&facts.semi_sync));
+        let acknowledges =
+            |replica: &&Seat<'_>| replica.facts.is_some_and(|facts| is_in_effect(&facts.semi_sync));
         let (acknowledging, silent) = all.into_iter().partition(acknowledges);
         Self { acknowledging, silent }
     }
 }
 
 /// Returns whether commits can count on a connected replica: it is not in downtime, and not far behind in receiving.
-pub fn is_dependable(state: &State, fleet: &Fleet<'_>, seat: &Seat<'_>) -> bool {
-    let backlog = seat
+pub fn is_dependable(state: &State, topology: &Fleet<'_>, replica: &Seat<'_>) -> bool {
+    let backlog = replica
         .facts
-        .zip(fleet.primary())
+        .zip(topology.primary())
         .map(|(own, primary)| own.in_hand().lacks(&primary.executed.position()));
-    !state.downtimes.contains_key(&seat.member.server)
+    !state.downtimes.contains_key(&replica.member.server)
         && backlog.is_none_or(|count| count <= RECEIVE_BACKLOG_MAX)
 }
 
 /// Returns the job that switches a replica's acknowledgements on or off.
-pub fn acknowledge(seat: &Seat<'_>, on: bool) -> Job {
-    let chore = Chore::Acknowledge { channel: seat.member.channel.clone(), on };
-    Job { server: seat.member.server.clone(), deed: Deed::Tend { chore, back: None } }
+pub fn acknowledge(replica: &Seat<'_>, on: bool) -> Job {
+    let chore = Chore::Acknowledge { channel: replica.member.channel.clone(), on };
+    Job { server: replica.member.server.clone(), deed: Deed::Tend { chore, back: None } }
 }
 
 /// Returns how many acknowledgements commits wait for without a time limit, now or by the desired state.
-fn required(fleet: &Fleet<'_>) -> Option<usize> {
+fn required(topology: &Fleet<'_>) -> Option<usize> {
     let strict = |goal| if let SemiSyncGoal::On { acks } = goal { Some(acks) } else { None };
-    let recorded = match fleet.cluster.durability {
+    let recorded = match topology.cluster.durability {
         Durability::SemiSync { acks, .. } => Some(acks),
         _ => None,
     };
-    let observed = fleet.primary().and_then(|facts| strict(SemiSyncGoal::observed(&facts.semi_sync)));
-    recorded.max(observed).max(strict(fleet.cluster.desired.semi_sync)).map(|acks| acks as usize)
+    let observed = topology.primary().and_then(|facts| strict(SemiSyncGoal::observed(&facts.semi_sync)));
+    recorded.max(observed).max(strict(topology.cluster.desired.semi_sync)).map(|acks| acks as usize)
 }
 
 /// Returns whether the job's server stops acknowledging for longer than a moment.
@@ -108,13 +110,13 @@ fn stops_acknowledging(job: &Job, plan: &Plan) -> bool {
 }
 
 /// Returns the fewest dependable ackers that remain after any step that takes an acker away; `None` if no step does.
-fn fewest_left(state: &State, fleet: &Fleet<'_>, plan: &Plan, drained: &[ServerId]) -> Option<usize> {
-    let primary = fleet.cluster.primary.as_ref()?;
-    let connected = Connected::of(state, fleet).acknowledging;
+fn fewest_left(state: &State, topology: &Fleet<'_>, plan: &Plan, drained: &[ServerId]) -> Option<usize> {
+    let primary = topology.cluster.primary.as_ref()?;
+    let connected = Connected::of(state, topology).acknowledging;
     let acknowledges =
-        |server: &ServerId| fleet.source_of(server) == Some(primary) && fleet.acknowledges(server);
-    let dependable = connected.into_iter().filter(|seat| is_dependable(state, fleet, seat));
-    let mut left: BTreeSet<&ServerId> = dependable.map(|seat| &seat.member.server).collect();
+        |server: &ServerId| topology.source_of(server) == Some(primary) && topology.acknowledges(server);
+    let dependable = connected.into_iter().filter(|replica| is_dependable(state, topology, replica));
+    let mut left: BTreeSet<&ServerId> = dependable.map(|replica| &replica.member.server).collect();
     let mut counts = Vec::new();
     for stage in &plan.stages {
         let leaving: Vec<&ServerId> =
@@ -123,7 +125,7 @@ fn fewest_left(state: &State, fleet: &Fleet<'_>, plan: &Plan, drained: &[ServerI
         counts.extend(leaving.into_iter().any(acknowledges).then_some(left.len()));
         let arriving = stage.iter().filter(|job| job.source() == Some(primary)).map(|job| &job.server);
         left.extend(
-            arriving.filter(|server| fleet.acknowledges(server) && !state.downtimes.contains_key(*server)),
+            arriving.filter(|server| topology.acknowledges(server) && !state.downtimes.contains_key(*server)),
         );
     }
     // A drained server keeps acknowledging, but the operator is about to shut it down.
@@ -135,11 +137,16 @@ fn fewest_left(state: &State, fleet: &Fleet<'_>, plan: &Plan, drained: &[ServerI
 
 /// Checks a plan. If it would leave too few ackers, other replicas are switched on first where policy allows that.
 /// Otherwise the plan is refused. `drained` are the servers that the operator takes out of service.
-pub fn check(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, drained: &[ServerId]) -> Result<(), Refusal> {
-    let (Some(acks), Some(left)) = (required(fleet), fewest_left(state, fleet, plan, drained)) else {
+pub fn check(
+    state: &State,
+    topology: &Fleet<'_>,
+    plan: &mut Plan,
+    drained: &[ServerId],
+) -> Result<(), Refusal> {
+    let (Some(acks), Some(left)) = (required(topology), fewest_left(state, topology, plan, drained)) else {
         return Ok(());
     };
-    let Some(primary) = fleet.cluster.primary_member() else { return Ok(()) };
+    let Some(primary) = topology.cluster.primary_member() else { return Ok(()) };
     // Draining the primary promotes one of the replicas.
     let promoted = usize::from(drained.contains(&primary.server));
     let missing = (acks + promoted).saturating_sub(left);
@@ -148,28 +155,29 @@ pub fn check(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, drained: &[Serve
     }
     let jobs = || plan.stages.iter().flatten();
     // A rebuild is recognised by being the first job of its operation.
-    let may_enlist = state.policy_of(&fleet.cluster.id).semi_sync_ackers != Ackers::AsTheyAre
+    let may_enlist = state.policy_of(&topology.cluster.id).semi_sync_ackers != Ackers::AsTheyAre
         && !jobs().any(|job| matches!(job.deed, Deed::Tend { chore: Chore::RebuildWithout { .. }, .. }));
-    let is_spare = |seat: &&Seat<'_>| {
-        let server = &seat.member.server;
+    let is_spare = |replica: &&Seat<'_>| {
+        let server = &replica.member.server;
         may_enlist
-            && is_dependable(state, fleet, seat)
-            && seat.member.channels <= 1
-            && fleet.cluster.desired.ackers.get(server) != Some(&false)
+            && is_dependable(state, topology, replica)
+            && replica.member.channels <= 1
+            && topology.cluster.desired.ackers.get(server) != Some(&false)
             && !drained.contains(server)
             && jobs().all(|job| job.server != *server)
     };
-    let spare = Connected::of(state, fleet).silent.into_iter().filter(is_spare);
-    let enlisted: Vec<Job> = spare.take(missing).map(|seat| acknowledge(seat, true)).collect();
+    let spare = Connected::of(state, topology).silent.into_iter().filter(is_spare);
+    let enlisted: Vec<Job> = spare.take(missing).map(|replica| acknowledge(replica, true)).collect();
     if enlisted.len() == missing {
         plan.through.retain(|server| enlisted.iter().all(|job| job.server != *server));
         plan.stages.insert(0, enlisted);
         return Ok(());
     }
-    let (left, name) = ((left + enlisted.len()).saturating_sub(promoted), fleet.cluster.name());
+    let (left, name) = ((left + enlisted.len()).saturating_sub(promoted), topology.cluster.name());
     let why = format!(
-        "commits on {} wait for {acks} acknowledgements, and {left} servers would be left to give them. Bring another replica \
-         back first, or change the setting: quorate semi-sync {}",
+        "commits on {} wait for {acks} acknowledgements, and {left} servers would be left to \
+         acknowledge them. Bring another replica back first, or change the setting: quorate semi-sync \
+         {}",
         primary.address,
         if left == 0 { format!("off {name}") } else { format!("on {name} --acks {left}") }
     );
@@ -181,24 +189,29 @@ pub fn check(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, drained: &[Serve
 
 /// Checks a plan that makes commits wait for `acks` replicas. If that is more than now, as many must be ready to acknowledge, and
 /// no other operation may take them away meanwhile.
-pub fn check_raise(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, acks: u32) -> Result<(), Refusal> {
-    let Some((primary, facts)) = fleet.cluster.primary_member().zip(fleet.primary()) else { return Ok(()) };
+pub fn check_raise(state: &State, topology: &Fleet<'_>, plan: &mut Plan, acks: u32) -> Result<(), Refusal> {
+    let Some((primary, facts)) = topology.cluster.primary_member().zip(topology.primary()) else {
+        return Ok(());
+    };
     let now = if let SemiSyncGoal::On { acks } = SemiSyncGoal::observed(&facts.semi_sync) { acks } else { 0 };
     if acks <= now {
         return Ok(());
     }
-    let is_ready = |seat: &&Seat<'_>| {
-        seat.member.state == MemberState::Normal
-            && !seat.member.is_binlog_server()
-            && seat.receives().is_some_and(|channel| channel.receiver == Receiver::Running)
-            && is_dependable(state, fleet, seat)
+    let is_ready = |replica: &&Seat<'_>| {
+        replica.member.state == MemberState::Normal
+            && !replica.member.is_binlog_server()
+            && replica.receives().is_some_and(|channel| channel.receiver == Receiver::Running)
+            && is_dependable(state, topology, replica)
     };
-    let ready: Vec<&ServerId> =
-        fleet.replicas_of(&primary.server).filter(is_ready).map(|seat| &seat.member.server).collect();
+    let ready: Vec<&ServerId> = topology
+        .replicas_of(&primary.server)
+        .filter(is_ready)
+        .map(|replica| &replica.member.server)
+        .collect();
     if ready.len() < acks as usize {
         return Err(Refusal::Invalid(format!(
-            "commits on {} would wait for {acks} acknowledgements, and only {} replicas are ready to give them. A replica that \
-             is stopped, in downtime or far behind does not count",
+            "commits on {} would wait for {acks} acknowledgements, and only {} replicas are ready to \
+             acknowledge. A replica that is stopped, in downtime or far behind does not count",
             primary.address,
             ready.len()
         )));
@@ -210,15 +223,16 @@ pub fn check_raise(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, acks: u32)
 }
 
 /// Adds the jobs that let returning servers acknowledge again, so that the next server can be drained right away.
-pub fn restore(state: &State, fleet: &Fleet<'_>, plan: &mut Plan, returning: &[ServerId]) {
-    let desired = &fleet.cluster.desired;
-    let is_exact = state.policy_of(&fleet.cluster.id).semi_sync_ackers == Ackers::Exact;
+pub fn restore(state: &State, topology: &Fleet<'_>, plan: &mut Plan, returning: &[ServerId]) {
+    let desired = &topology.cluster.desired;
+    let is_exact = state.policy_of(&topology.cluster.id).semi_sync_ackers == Ackers::Exact;
     if is_exact || desired.semi_sync.acks().is_none() {
         return;
     }
     let is_due = |server: &ServerId| returning.contains(server) && desired.ackers.get(server) == Some(&true);
-    let silent = Connected::of(state, fleet).silent.into_iter().filter(|seat| is_due(&seat.member.server));
-    let jobs: Vec<Job> = silent.map(|seat| acknowledge(seat, true)).collect();
+    let silent =
+        Connected::of(state, topology).silent.into_iter().filter(|replica| is_due(&replica.member.server));
+    let jobs: Vec<Job> = silent.map(|replica| acknowledge(replica, true)).collect();
     if !jobs.is_empty() {
         plan.stages.insert(0, jobs);
     }
@@ -244,7 +258,7 @@ mod tests {
     type Facts = BTreeMap<ServerId, ServerFacts>;
 
     /// Plans on a cluster whose commits wait for two of the three replicas 2, 3 and 4. Returns the first stage or the refusal.
-    fn planned(wish: &Wish, change: fn(&mut State, &mut Facts)) -> String {
+    fn planned(request: &Wish, change: fn(&mut State, &mut Facts)) -> String {
         let mut cluster = samples::cluster(Flavor::MySql, 4);
         cluster.desired.semi_sync = SemiSyncGoal::On { acks: 2 };
         cluster.desired.ackers = (2..=4).map(|n| (id(n), true)).collect();
@@ -254,7 +268,7 @@ mod tests {
         let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
         change(&mut state, &mut facts);
         reading.facts = facts;
-        match wish::start(&state, &reading, wish) {
+        match wish::start(&state, &reading, request) {
             Ok((start, _)) => format!("planned {:?}", start.stages.first()),
             Err(refusal) => refusal.to_string(),
         }
@@ -289,16 +303,16 @@ mod tests {
         ];
         assert!(planned(&Wish::SemiSync(3), |_, _| {}).starts_with("planned"));
         for (n, change) in cases.into_iter().enumerate() {
-            let answer = planned(&Wish::SemiSync(3), change);
-            assert!(answer.contains("would wait for 3 acknowledgements"), "{n}: {answer}");
+            let result = planned(&Wish::SemiSync(3), change);
+            assert!(result.contains("would wait for 3 acknowledgements"), "{n}: {result}");
         }
-        for wish in removals() {
-            assert!(planned(&wish, |_, _| {}).starts_with("planned"), "{wish:?}");
+        for request in removals() {
+            assert!(planned(&request, |_, _| {}).starts_with("planned"), "{request:?}");
             for (n, change) in cases.into_iter().enumerate() {
-                let answer = planned(&wish, change);
+                let result = planned(&request, change);
                 assert!(
-                    answer.contains("2 acknowledgements, and 1 servers would be left"),
-                    "{wish:?} {n}: {answer}"
+                    result.contains("2 acknowledgements, and 1 servers would be left"),
+                    "{request:?} {n}: {result}"
                 );
             }
         }
@@ -306,30 +320,30 @@ mod tests {
 
     #[test]
     fn a_spare_replica_is_switched_on_first_unless_policy_forbids_it() {
-        for wish in removals() {
-            let answer = planned(&wish, |_, facts| fourth(facts).semi_sync.replica_enabled = Some(false));
-            assert!(answer.contains(&id(4).0) && answer.contains("on: true"), "{wish:?}: {answer}");
-            let answer = planned(&wish, |state, facts| {
+        for request in removals() {
+            let result = planned(&request, |_, facts| fourth(facts).semi_sync.replica_enabled = Some(false));
+            assert!(result.contains(&id(4).0) && result.contains("on: true"), "{request:?}: {result}");
+            let result = planned(&request, |state, facts| {
                 state.policy.semi_sync_ackers = Ackers::AsTheyAre;
                 fourth(facts).semi_sync.replica_enabled = Some(false);
             });
-            assert!(answer.contains("would be left"), "{wish:?}: {answer}");
+            assert!(result.contains("would be left"), "{request:?}: {result}");
         }
     }
 
     #[test]
     fn draining_the_primary_needs_one_more_replica_for_the_promotion() {
-        let wish = Wish::Edges(Ask::Drain { servers: vec![id(1)] });
-        assert!(!planned(&wish, |_, _| {}).contains("would be left"));
-        assert!(planned(&wish, |_, facts| drop(facts.remove(&id(4)))).contains("1 servers would be left"));
+        let request = Wish::Edges(Ask::Drain { servers: vec![id(1)] });
+        assert!(!planned(&request, |_, _| {}).contains("would be left"));
+        assert!(planned(&request, |_, facts| drop(facts.remove(&id(4)))).contains("1 servers would be left"));
     }
 
     #[test]
     fn a_returning_server_acknowledges_again() {
-        let wish = Wish::Edges(Ask::Return { servers: vec![id(4)] });
-        assert_eq!(planned(&wish, |_, _| {}), "planned None");
+        let request = Wish::Edges(Ask::Return { servers: vec![id(4)] });
+        assert_eq!(planned(&request, |_, _| {}), "planned None");
         assert!(
-            planned(&wish, |_, facts| fourth(facts).semi_sync.replica_enabled = Some(false))
+            planned(&request, |_, facts| fourth(facts).semi_sync.replica_enabled = Some(false))
                 .contains("on: true")
         );
     }
