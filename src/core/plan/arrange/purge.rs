@@ -1,5 +1,6 @@
-//! Which binlogs may be deleted: none that contains a transaction which a replica has not executed yet. A relay log is no safe
-//! copy, because MariaDB deletes it at every restart of replication, and MySQL does with `relay_log_recovery`.
+//! Decides which binlogs may be purged: none that contains a transaction which a replica has not executed
+//! yet. A relay log is not a safe copy, because MariaDB deletes it at every restart of replication, and MySQL
+//! does with `relay_log_recovery`.
 
 use super::fleet::{Fleet, Seat};
 use crate::{
@@ -7,15 +8,15 @@ use crate::{
     model::gtid::GtidSet,
 };
 
-/// Returns the first binlog of `seat` that is kept: `until`, or if that is empty the oldest one that a replica still needs.
-pub fn first_kept(fleet: &Fleet<'_>, seat: &Seat<'_>, until: &str) -> Result<String, Refusal> {
-    let address = &seat.member.address;
+/// Returns the server's first binlog to keep: `until`, or if that is empty the oldest one that a replica
+/// still needs.
+pub fn first_kept(topology: &Fleet<'_>, entry: &Seat<'_>, until: &str) -> Result<String, Refusal> {
+    let address = &entry.member.address;
     let mut needed = Vec::new();
-    for replica in fleet.replicas_of(&seat.member.server) {
+    for replica in topology.replicas_of(&entry.member.server) {
         let name = &replica.member.address;
         let Some(file) = oldest_needed(replica) else {
-            let why =
-                format!("{name} replicates from {address} and does not say which binlog it still needs");
+            let why = format!("cannot determine which binlogs of {address} its replica {name} still needs");
             return Err(Refusal::Invalid(why));
         };
         needed.push((file, name));
@@ -26,22 +27,25 @@ pub fn first_kept(fleet: &Fleet<'_>, seat: &Seat<'_>, until: &str) -> Result<Str
         }
         (Some((file, _)), "") => Ok(file.to_owned()),
         (Some((file, replica)), until) if order(file) < order(until) => Err(Refusal::Invalid(format!(
-            "{replica} still reads {file} of {address}, or has not executed all of it, and that is before {until}"
+            "cannot purge the binlogs before {until}: {replica} still reads {file} of {address}, or \
+             has not executed all of it"
         ))),
         (_, until) => Ok(until.to_owned()),
     }
 }
 
-/// Returns the address and the executed set of every delayed replica other than `seat`, for the executor to compare with the
-/// binlogs. File names do not tell what such a replica needs: it may have to replicate from `seat` after a failover, and after a
-/// move its applier's position refers to the files of its former source.
-pub fn delayed_replicas(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Vec<(String, GtidSet)> {
-    let others = fleet.cluster.members.keys().filter(|server| **server != seat.member.server);
+/// Returns the address and the executed set of every delayed replica other than the purged server, for the
+/// executor to compare with the binlogs. File names do not show what such a replica needs: it may have to
+/// replicate from the purged server after a failover, and after a move its applier's position refers to the
+/// files of its former source.
+pub fn delayed_replicas(topology: &Fleet<'_>, entry: &Seat<'_>) -> Vec<(String, GtidSet)> {
+    let others = topology.cluster.members.keys().filter(|server| **server != entry.member.server);
     let delayed = others
-        .filter_map(|server| fleet.seat(server).ok())
+        .filter_map(|server| topology.seat(server).ok())
         .filter(|other| other.receives().is_some_and(|channel| channel.delay_s > 0 && channel.by_gtid));
     // No replica needs the errant transactions of the server that is purged.
-    let errant = seat.facts.zip(fleet.primary()).map(|(facts, primary)| super::rules::errant(facts, primary));
+    let errant =
+        entry.facts.zip(topology.primary()).map(|(facts, primary)| super::rules::errant(facts, primary));
     let executed = |replica: &Seat<'_>| {
         let mut executed = replica.facts?.executed.clone();
         if let Some(errant @ GtidSet::MySql(_)) = &errant {
@@ -76,7 +80,7 @@ mod tests {
     };
 
     #[test]
-    fn what_a_delayed_replica_has_read_and_not_executed_is_kept() {
+    fn binlogs_that_a_delayed_replica_has_not_executed_are_kept() {
         let cluster = samples::cluster(Flavor::MySql, 3);
         let mut facts: BTreeMap<_, _> = (1..=3).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
         for n in 2..=3 {
@@ -85,12 +89,12 @@ mod tests {
         let delayed = &mut facts.get_mut(&id(3)).unwrap().channels[0];
         (delayed.delay_s, delayed.executed_position.0) = (3_600, "b.4".into());
         delayed.received = samples::set(&format!("{}:1-9", id(1)));
-        let fleet = Fleet::new(&cluster, &facts);
-        let primary = fleet.seat(&id(1)).unwrap();
-        assert_eq!(first_kept(&fleet, primary, ""), Ok("b.4".into()));
-        assert_eq!(first_kept(&fleet, primary, "b.2"), Ok("b.2".into()));
-        assert!(first_kept(&fleet, primary, "b.5").is_err());
-        let sibling = fleet.seat(&id(2)).unwrap();
-        assert_eq!(delayed_replicas(&fleet, sibling), [("db3:3306".to_owned(), samples::set(""))]);
+        let topology = Fleet::new(&cluster, &facts);
+        let primary = topology.seat(&id(1)).unwrap();
+        assert_eq!(first_kept(&topology, primary, ""), Ok("b.4".into()));
+        assert_eq!(first_kept(&topology, primary, "b.2"), Ok("b.2".into()));
+        assert!(first_kept(&topology, primary, "b.5").is_err());
+        let sibling = topology.seat(&id(2)).unwrap();
+        assert_eq!(delayed_replicas(&topology, sibling), [("db3:3306".to_owned(), samples::set(""))]);
     }
 }

@@ -1,4 +1,5 @@
-//! New places for the replicas of dead sources: below a sibling of the source, whoever stands above it, or one of their own.
+//! Chooses new sources for the replicas of dead intermediate sources: a sibling of the dead source, a server
+//! upstream of it, or another orphaned replica.
 
 use std::{
     cmp::Reverse,
@@ -8,16 +9,16 @@ use std::{
 use super::{Edges, Fleet, downtime, fleet::Seat, rules::may_follow_on, way::Way};
 use crate::model::{address::Address, gtid::GtidSet, server::ServerId};
 
-/// Who goes where, and why some can go nowhere.
+/// The planned moves of orphaned replicas.
 #[derive(Debug, Default, PartialEq)]
 pub struct Rescue {
-    /// Whom each is to follow.
+    /// The new source of each replica.
     pub edges: Edges,
-    /// A sentence for each who cannot follow anybody.
+    /// One reason for each replica that has no eligible source.
     pub left: Vec<String>,
 }
 
-/// What a place is to the dead source, the best first.
+/// How a possible new source is related to the dead source, in order of preference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kin {
     Sibling,
@@ -27,75 +28,85 @@ enum Kin {
     Distant,
 }
 
-/// Each replica that answers gets the best place that it can take by itself: in its datacenter first, then a sibling of its dead
-/// source before whoever stood above that, before one of their own that has found a place; then the one with the fewest replicas.
-/// The most complete is placed first: so one stream leaves a datacenter, and it serves those who need what all others have purged.
-/// Servers in downtime, and those that replicate through one, come after all others.
+/// Gives each reachable orphan the best source that it can replicate from.
+///
+/// Sources in the orphan's datacenter come first. Then a sibling of the dead source is preferred to a server
+/// upstream of it, and that to an orphan which already has a new source. Ties go to the source with the
+/// fewest replicas. Servers in downtime, and those that replicate through one, come after all others.
+///
+/// The most up-to-date orphan is placed first. That way only one stream crosses datacenters, and this orphan
+/// can serve others that need transactions which every other server has purged.
 pub fn plan(
-    fleet: &Fleet<'_>,
+    topology: &Fleet<'_>,
     dead: &BTreeSet<ServerId>,
     datacenter_of: impl Fn(&Address) -> Option<String>,
 ) -> Rescue {
-    let mut rescue = Rescue::default();
+    let mut moves = Rescue::default();
     let mut load: BTreeMap<&ServerId, usize> = BTreeMap::new();
-    let orphans = dead.iter().flat_map(|source| fleet.replicas_of(source).map(move |seat| (source, seat)));
+    let orphans =
+        dead.iter().flat_map(|source| topology.replicas_of(source).map(move |entry| (source, entry)));
     let mut orphans: Vec<_> =
-        orphans.filter(|(_, seat)| !dead.contains(&seat.member.server) && seat.facts.is_some()).collect();
-    let nothing = GtidSet::empty(fleet.cluster.flavor);
-    orphans.sort_by_cached_key(|(_, seat)| Reverse(seat.facts.map(|facts| nothing.lacks(&facts.in_hand()))));
+        orphans.filter(|(_, entry)| !dead.contains(&entry.member.server) && entry.facts.is_some()).collect();
+    let nothing = GtidSet::empty(topology.cluster.flavor);
+    orphans
+        .sort_by_cached_key(|(_, entry)| Reverse(entry.facts.map(|facts| nothing.lacks(&facts.in_hand()))));
     let mut placed_outside: Vec<&Seat<'_>> = Vec::new();
     for (source, orphan) in orphans {
-        // What stood above may have died with it: the primary is there for everybody.
-        let above = living_above(fleet, source, dead).or(fleet.cluster.primary.as_ref());
-        let siblings = above.into_iter().flat_map(|above| fleet.replicas_of(above));
+        // If the servers upstream are dead or unknown too, fall back to the primary.
+        let ancestor = living_above(topology, source, dead).or(topology.cluster.primary.as_ref());
+        let siblings = ancestor.into_iter().flat_map(|ancestor| topology.replicas_of(ancestor));
         let siblings =
-            siblings.filter(|seat| !dead.contains(&seat.member.server)).map(|seat| (Kin::Sibling, seat));
-        let top = above.and_then(|above| fleet.seat(above).ok()).map(|seat| (Kin::Above, seat));
+            siblings.filter(|entry| !dead.contains(&entry.member.server)).map(|entry| (Kin::Sibling, entry));
+        let top = ancestor.and_then(|ancestor| topology.seat(ancestor).ok()).map(|entry| (Kin::Above, entry));
         let home = datacenter_of(&orphan.member.address);
-        let own = placed_outside.iter().map(|seat| (Kin::Own, *seat));
-        let mut places: Vec<(Kin, &Seat<'_>)> = siblings.chain(top).chain(own).collect();
-        if let Some(above) = above.filter(|above| fleet.in_downtime.contains(above)) {
-            let further = downtime::ancestors(fleet, above).filter(|server| !dead.contains(server));
-            let distant =
-                further.flat_map(|server| fleet.seat(server).into_iter().chain(fleet.replicas_of(server)));
-            let living = distant.filter(|seat| !dead.contains(&seat.member.server));
-            places.extend(living.map(|seat| (Kin::Distant, seat)));
+        let own = placed_outside.iter().map(|entry| (Kin::Own, *entry));
+        let mut candidates: Vec<(Kin, &Seat<'_>)> = siblings.chain(top).chain(own).collect();
+        if let Some(ancestor) = ancestor.filter(|ancestor| topology.in_downtime.contains(ancestor)) {
+            let further = downtime::ancestors(topology, ancestor).filter(|server| !dead.contains(server));
+            let distant = further
+                .flat_map(|server| topology.seat(server).into_iter().chain(topology.replicas_of(server)));
+            let living = distant.filter(|entry| !dead.contains(&entry.member.server));
+            candidates.extend(living.map(|entry| (Kin::Distant, entry)));
         }
-        places.sort_by_cached_key(|(rank, seat)| {
-            let server = &seat.member.server;
-            let taken = fleet.replicas_of(server).count() + load.get(server).copied().unwrap_or(0);
-            let exposure = downtime::exposure(fleet, server, |source| dead.contains(source));
-            (exposure, datacenter_of(&seat.member.address) != home, *rank, taken, server.clone())
+        candidates.sort_by_cached_key(|(rank, entry)| {
+            let server = &entry.member.server;
+            let taken = topology.replicas_of(server).count() + load.get(server).copied().unwrap_or(0);
+            let exposure = downtime::exposure(topology, server, |source| dead.contains(source));
+            (exposure, datacenter_of(&entry.member.address) != home, *rank, taken, server.clone())
         });
-        let mut why = format!("nobody who lives stands above {}", fleet.name(source));
-        let way = Way::new(fleet, &rescue.edges);
-        let place = places.into_iter().find(|(_, seat)| match may_follow_on(&way, orphan, seat) {
+        let mut why = format!("no server upstream of {} is alive", topology.name(source));
+        let order = Way::new(topology, &moves.edges);
+        let chosen = candidates.into_iter().find(|(_, entry)| match may_follow_on(&order, orphan, entry) {
             Ok(()) => true,
             Err(refused) => {
                 why = refused;
                 false
             }
         });
-        match place {
-            Some((kin, seat)) => {
-                placed_outside.extend((kin != Kin::Own).then_some(orphan));
-                *load.entry(&seat.member.server).or_default() += 1;
-                rescue.edges.insert(orphan.member.server.clone(), seat.member.server.clone());
+        match chosen {
+            Some((relation, entry)) => {
+                placed_outside.extend((relation != Kin::Own).then_some(orphan));
+                *load.entry(&entry.member.server).or_default() += 1;
+                moves.edges.insert(orphan.member.server.clone(), entry.member.server.clone());
             }
-            None => rescue.left.push(why),
+            None => moves.left.push(why),
         }
     }
-    rescue
+    moves
 }
 
-/// The nearest source above a dead one that is not dead itself.
-fn living_above<'a>(fleet: &Fleet<'a>, source: &ServerId, dead: &BTreeSet<ServerId>) -> Option<&'a ServerId> {
-    let mut at = fleet.source_of(source)?;
-    for _ in 0..fleet.len() {
-        if !dead.contains(at) && fleet.seat(at).is_ok_and(|seat| seat.facts.is_some()) {
+/// Returns the nearest reachable server upstream of a dead source.
+fn living_above<'a>(
+    topology: &Fleet<'a>,
+    source: &ServerId,
+    dead: &BTreeSet<ServerId>,
+) -> Option<&'a ServerId> {
+    let mut at = topology.source_of(source)?;
+    for _ in 0..topology.len() {
+        if !dead.contains(at) && topology.seat(at).is_ok_and(|entry| entry.facts.is_some()) {
             return Some(at);
         }
-        at = fleet.source_of(at)?;
+        at = topology.source_of(at)?;
     }
     None
 }

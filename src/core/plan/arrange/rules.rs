@@ -1,4 +1,5 @@
-//! Whether one server may replicate from another. A refusal is a sentence that names both, with its numbers, and what would help.
+//! Checks whether one server may replicate from another. A refusal names both servers, gives the relevant
+//! numbers and says what would help.
 
 use std::iter;
 
@@ -20,11 +21,15 @@ use crate::{
     },
 };
 
-/// Longest lag of a source that a moved server waits for, seconds: it receives nothing meanwhile.
+/// The largest lag of a new source, in seconds, that a move waits for. The moved server receives nothing
+/// meanwhile.
 pub const CATCH_UP_S: u64 = 60;
 
-/// What a source must have, or this server would ask it for what it cannot send. What the server wrote itself (a `FLUSH`) is asked
-/// for by nobody; nor is, on MySQL, what came down from a replica between it and the primary. Of MariaDB's sets the position counts.
+/// Returns the transactions that `source` must have before the server with `facts` can replicate from it.
+///
+/// Transactions that the server wrote itself (a `FLUSH`, for example) are not required. On MySQL, neither are
+/// those written by an intermediate source between the server and the primary. On MariaDB only the GTID
+/// position counts.
 pub fn must_hold(cluster: &Cluster, facts: &ServerFacts, source: &ServerFacts) -> GtidSet {
     let first = facts
         .channels
@@ -43,234 +48,285 @@ pub fn must_hold(cluster: &Cluster, facts: &ServerFacts, source: &ServerFacts) -
         .position()
 }
 
-/// What a server holds and the primary lacks. What the primary itself wrote may only be on its way to whoever looks.
+/// Returns the server's errant transactions: those that the primary lacks. The primary's own transactions are
+/// excluded, because the primary may have been probed before it wrote them.
 pub fn errant(facts: &ServerFacts, primary: &ServerFacts) -> GtidSet {
     let more = facts.in_hand().subtract(&primary.in_hand());
     more.subtract(&more.written_by(&primary.identity))
 }
 
-/// Whether `replica` may be pointed at `source`.
-pub fn may_follow(fleet: &Fleet<'_>, replica: &Seat<'_>, source: &Seat<'_>) -> Result<(), String> {
-    may_follow_on(&Way::new(fleet, &Edges::new()), replica, source)
+/// Checks that `replica` may replicate from `source` in the current topology.
+pub fn may_follow(topology: &Fleet<'_>, replica: &Seat<'_>, source: &Seat<'_>) -> Result<(), String> {
+    may_follow_on(&Way::new(topology, &Edges::new()), replica, source)
 }
 
-/// The same, when its turn has come on the way to a wished tree.
-pub(super) fn may_follow_on<'a>(way: &Way<'a>, replica: &Seat<'a>, source: &Seat<'a>) -> Result<(), String> {
-    let fleet = way.fleet;
-    let (who, whom) = (&replica.member.address, &source.member.address);
+/// Checks that `replica` may replicate from `source` once the earlier moves of the plan are done.
+pub(super) fn may_follow_on<'a>(
+    order: &Way<'a>,
+    replica: &Seat<'a>,
+    source: &Seat<'a>,
+) -> Result<(), String> {
+    let topology = order.fleet;
+    let (replica_address, source_address) = (&replica.member.address, &source.member.address);
     if replica.member.server == source.member.server {
-        return Err(format!("{who} cannot replicate from itself"));
+        return Err(format!("{replica_address} cannot replicate from itself"));
     }
-    let below = in_service(replica).and_then(|below| Ok((below, in_service(source)?)));
-    let (below, above) = below.map_err(|why| format!("{who} cannot be moved below {whom}: {why}"))?;
+    let replica_facts =
+        in_service(replica).and_then(|replica_facts| Ok((replica_facts, in_service(source)?)));
+    let (replica_facts, upstream) = replica_facts
+        .map_err(|why| format!("{replica_address} cannot be moved below {source_address}: {why}"))?;
     let checks = [
-        is_movable(way, replica, source, below),
-        serves(way, source, above),
-        replica.receives().and_then(|channel| stop_would_strand(below, channel)),
-        suits(below, written_by(fleet, source).unwrap_or(above)),
-        stands_still(fleet, replica, source, below, above),
-        holds_what_is_needed(below, above),
-        holds_nothing_more(fleet, replica, source, below, above),
+        is_movable(order, replica, source, replica_facts),
+        serves(order, source, upstream),
+        replica.receives().and_then(|channel| stop_would_strand(replica_facts, channel)),
+        suits(replica_facts, written_by(topology, source).unwrap_or(upstream)),
+        stands_still(topology, replica, source, replica_facts, upstream),
+        holds_what_is_needed(replica_facts, upstream),
+        holds_nothing_more(topology, replica, source, replica_facts, upstream),
     ];
-    let wrong: Vec<String> = checks.into_iter().flatten().collect();
-    match wrong.is_empty() {
+    let obstacles: Vec<String> = checks.into_iter().flatten().collect();
+    match obstacles.is_empty() {
         true => Ok(()),
-        false => Err(format!("{who} cannot replicate from {whom}: {}", wrong.join("; "))),
+        false => {
+            Err(format!("{replica_address} cannot replicate from {source_address}: {}", obstacles.join("; ")))
+        }
     }
 }
 
-fn in_service<'a>(seat: &Seat<'a>) -> Result<&'a ServerFacts, String> {
-    let address = &seat.member.address;
-    match (&seat.member.state, seat.facts) {
+fn in_service<'a>(entry: &Seat<'a>) -> Result<&'a ServerFacts, String> {
+    let address = &entry.member.address;
+    match (&entry.member.state, entry.facts) {
         (MemberState::Normal, Some(facts)) => Ok(facts),
-        (MemberState::Normal, None) => Err(format!("{address} does not answer")),
-        (MemberState::Changed { what }, _) => {
-            Err(format!("another server answers at {address} ({what}); `quorate confirm {address}` binds it"))
-        }
+        (MemberState::Normal, None) => Err(format!("{address} is unreachable")),
+        (MemberState::Changed { what }, _) => Err(format!(
+            "a different server now runs at {address} ({what}); accept it with `quorate confirm \
+                 {address}`"
+        )),
         (MemberState::Quarantined { .. }, _) => Err(format!("{address} is quarantined")),
-        (MemberState::Replaced, _) => Err(format!("{address} was replaced as primary, and is not back yet")),
+        (MemberState::Replaced, _) => Err(format!("{address} is a former primary that has not rejoined yet")),
     }
 }
 
 fn is_movable<'a>(
-    way: &Way<'a>,
+    order: &Way<'a>,
     replica: &Seat<'a>,
     source: &Seat<'a>,
     facts: &ServerFacts,
 ) -> Option<String> {
-    if way.fleet.cluster.primary.as_ref() == Some(&replica.member.server) {
-        return Some("it is the primary; `quorate switchover` makes another one".into());
+    if order.fleet.cluster.primary.as_ref() == Some(&replica.member.server) {
+        return Some("it is the primary; use `quorate switchover` to change the primary".into());
     }
     if let Some(alliance) = &facts.alliance {
-        return Some(format!("it is a member of {alliance}, which replicates by itself"));
+        return Some(format!("it is a member of {alliance}, which manages its own replication"));
     }
     match (facts.channels.len(), replica.source) {
         (0, _) if facts.writable() => Some(format!(
-            "it replicates from nobody and takes clients' writes; `quorate read-only on {}` ends that",
+            "it has no source and is writable; run `quorate read-only on {}` first",
             replica.member.address
         )),
         (0, _) => None,
-        (1, None) => Some("its source is no member of this cluster".into()),
+        (1, None) => Some("its source is not a member of this cluster".into()),
         (1, Some(_)) if replica.receives().is_some_and(|channel| !channel.by_gtid) => {
-            position::hinders(way, replica, source, facts)
+            position::hinders(order, replica, source, facts)
         }
         (1, Some(_)) => None,
-        (many, _) => Some(format!("it has {many} sources, and several are never changed")),
+        (many, _) => Some(format!("it has {many} sources; Quorate does not change multi-source replicas")),
     }
 }
 
-/// Whether a server may forget its source, and find back.
+/// Checks that a replica can be detached and later attached again.
 pub fn may_leave(replica: &Seat<'_>) -> Result<(), String> {
     let facts = in_service(replica)?;
     let address = &replica.member.address;
     match (&facts.channels[..], &facts.alliance) {
         _ if replica.member.is_binlog_server() => Err(format!(
-            "{address} is a binlog server, which would forget its account, too; `quorate replica stop {address}` stops it"
+            "{address} is a binlog server, which would lose its replication account when detached; \
+             use `quorate replica stop {address}` instead"
         )),
         (_, Some(alliance)) => {
-            Err(format!("{address} is a member of {alliance}, which replicates by itself"))
+            Err(format!("{address} is a member of {alliance}, which manages its own replication"))
         }
         ([channel], _) if !channel.by_gtid => Err(format!(
-            "{address} replicates by file and position, and would not find back; switch it to GTID first"
+            "{address} replicates by file and position, so it could not be attached again; switch it \
+             to GTID first"
         )),
         ([channel], _) if channel.delay_s > CATCH_UP_S && !is_applied(facts, channel) => Err(format!(
-            "{address} is delayed by {} s and must first apply all that it received; `quorate delay {address} 0s` lets it, and \
-             `quorate replica stop {address}` stops it where it is",
+            "{address} is delayed by {} s and must first apply its relay log. Remove the delay with \
+             `quorate delay {address} 0s`, or stop it where it is with `quorate replica stop \
+             {address}`",
             channel.delay_s
         )),
         ([channel], _) => {
             stop_would_strand(facts, channel).map_or(Ok(()), |why| Err(format!("{address}: {why}")))
         }
-        (many, _) => Err(format!("{address} has {} sources, and only one is ever changed", many.len())),
+        (many, _) => Err(format!(
+            "{address} has {} sources; Quorate does not change multi-source replicas",
+            many.len()
+        )),
     }
 }
 
-/// Whether a server that was out for work answers, and replicates where it is a replica.
-pub fn is_back(fleet: &Fleet<'_>, seat: &Seat<'_>) -> Result<(), String> {
-    in_service(seat)?;
-    let is_primary = fleet.cluster.primary.as_ref() == Some(&seat.member.server);
-    match is_primary || replicates(seat) {
+/// Checks that a drained server is reachable again and, unless it is the primary, replicating.
+pub fn is_back(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<(), String> {
+    in_service(entry)?;
+    let is_primary = topology.cluster.primary.as_ref() == Some(&entry.member.server);
+    match is_primary || replicates(entry) {
         true => Ok(()),
-        false => Err(format!("{} does not replicate yet", seat.member.address)),
+        false => Err(format!("{} is not replicating yet", entry.member.address)),
     }
 }
 
-fn replicates(seat: &Seat<'_>) -> bool {
-    seat.receives().is_some_and(Channel::replicates)
+fn replicates(entry: &Seat<'_>) -> bool {
+    entry.receives().is_some_and(Channel::replicates)
 }
 
-/// What a server needs to have replicas.
-fn serves(way: &Way<'_>, source: &Seat<'_>, facts: &ServerFacts) -> Option<String> {
+/// Returns why a server cannot act as a source.
+fn serves(order: &Way<'_>, source: &Seat<'_>, facts: &ServerFacts) -> Option<String> {
     let address = &source.member.address;
     if !facts.log_bin {
         return Some(format!("{address} writes no binlog (log_bin)"));
     }
-    if way.fleet.cluster.primary.as_ref() == Some(&source.member.server) {
+    if order.fleet.cluster.primary.as_ref() == Some(&source.member.server) {
         return None;
     }
     if !facts.log_replica_updates {
-        return Some(format!("{address} does not log what it applies (log_replica_updates)"));
-    }
-    if facts.writable() && way.fleet.closes_replicas && facts.alliance.is_none() {
         return Some(format!(
-            "{address} takes clients' writes, which would spread; `quorate read-only on {address}` ends that"
+            "{address} does not write replicated transactions to its binlog (log_replica_updates)"
         ));
     }
-    // One whose source is dead receives again once it was moved itself, which comes first.
-    let will = way.stage_of(&source.member.server).is_some()
-        && source.receives().is_some_and(|channel| channel.applier_running);
-    (!replicates(source) && !will).then(|| format!("{address} does not replicate itself"))
-}
-
-/// Whose binlogs a source serves: its own, but a binlog server those of the nearest server above it.
-fn written_by<'a>(fleet: &Fleet<'a>, source: &Seat<'a>) -> Option<&'a ServerFacts> {
-    let above = iter::successors(Some(source), |seat| fleet.seat(seat.source?).ok());
-    above.take(fleet.len()).find(|seat| !seat.member.is_binlog_server())?.facts
-}
-
-/// Version, binlog format, filters.
-fn suits(below: &ServerFacts, above: &ServerFacts) -> Option<String> {
-    let series = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
-    if series(below) < series(above) && !below.version.is_binlog_server() {
-        return Some(format!("it runs {}, an older series than {}", below.version, above.version));
+    if facts.writable() && order.fleet.closes_replicas && facts.alliance.is_none() {
+        return Some(format!(
+            "{address} is writable, and client writes on it would spread; run `quorate read-only on \
+             {address}` first"
+        ));
     }
-    let by_gtid = below.channels.iter().all(|channel| channel.by_gtid);
-    if below.gtid_on != above.gtid_on || by_gtid && !above.gtid_on {
-        return Some("GTID is off on one of them (gtid_mode)".into());
+    // A source whose own source is dead resumes receiving once it has been moved, which happens first.
+    let will_replicate = order.stage_of(&source.member.server).is_some()
+        && source.receives().is_some_and(|channel| channel.applier_running);
+    (!replicates(source) && !will_replicate).then(|| format!("{address} is not replicating"))
+}
+
+/// Returns the facts of the server that wrote the binlogs which `source` serves: `source` itself or, for a
+/// binlog server, the nearest regular server upstream.
+fn written_by<'a>(topology: &Fleet<'a>, source: &Seat<'a>) -> Option<&'a ServerFacts> {
+    let upstream = iter::successors(Some(source), |entry| topology.seat(entry.source?).ok());
+    upstream.take(topology.len()).find(|entry| !entry.member.is_binlog_server())?.facts
+}
+
+/// Returns why the two servers are incompatible in version, GTID mode, binlog format or replication filters.
+fn suits(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> {
+    let series = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
+    if series(replica_facts) < series(upstream) && !replica_facts.version.is_binlog_server() {
+        return Some(format!(
+            "it runs {}, an older major version than the new source's {}",
+            replica_facts.version, upstream.version
+        ));
+    }
+    let by_gtid = replica_facts.channels.iter().all(|channel| channel.by_gtid);
+    if replica_facts.gtid_on != upstream.gtid_on || by_gtid && !upstream.gtid_on {
+        return Some("GTID is off on one of the two servers (gtid_mode)".into());
     }
     let width = |facts: &ServerFacts| {
         let format = facts.binlog_format.as_deref()?;
         ["STATEMENT", "MIXED", "ROW"].iter().position(|name| name.eq_ignore_ascii_case(format))
     };
-    let logs = below.log_bin && below.log_replica_updates;
-    if let (true, Some(narrow), Some(wide)) = (logs, width(below), width(above))
+    let logs = replica_facts.log_bin && replica_facts.log_replica_updates;
+    if let (true, Some(narrow), Some(wide)) = (logs, width(replica_facts), width(upstream))
         && narrow < wide
     {
         let format = |facts: &ServerFacts| facts.binlog_format.clone().unwrap_or_default();
-        return Some(format!("its binlog_format {} cannot hold {}", format(below), format(above)));
+        return Some(format!(
+            "its binlog_format {} cannot log the new source's {} events",
+            format(replica_facts),
+            format(upstream)
+        ));
     }
     let filtered = |facts: &ServerFacts| facts.channels.iter().any(|channel| channel.filtered);
-    let lacks = filtered(above) && !filtered(below);
-    lacks.then(|| "that one leaves transactions out by its replication filters, and this one does not".into())
+    let lacks = filtered(upstream) && !filtered(replica_facts);
+    lacks.then(|| {
+        "the new source has replication filters and the replica has none, so it would miss transactions"
+            .into()
+    })
 }
 
-/// A moved server receives nothing until its new source holds what it holds.
+/// Returns why the move would stall the replica, which receives nothing until the new source has caught up
+/// with it.
 fn stands_still(
-    fleet: &Fleet<'_>,
+    topology: &Fleet<'_>,
     replica: &Seat<'_>,
     source: &Seat<'_>,
-    below: &ServerFacts,
-    above: &ServerFacts,
+    replica_facts: &ServerFacts,
+    upstream: &ServerFacts,
 ) -> Option<String> {
     let channel = source.receives()?;
     let own = replica.receives().map_or(0, |channel| channel.delay_s);
     if channel.delay_s > own {
-        return Some(format!("that one is delayed by {} s on purpose, this one by {own} s", channel.delay_s));
+        return Some(format!(
+            "the new source is delayed by {} s, and the replica only by {own} s",
+            channel.delay_s
+        ));
     }
     let lag = channel.lag_s.filter(|lag| *lag > CATCH_UP_S.saturating_add(channel.delay_s))?;
-    let lacks = above.executed.lacks(&must_hold(fleet.cluster, below, above));
+    let lacks = upstream.executed.lacks(&must_hold(topology.cluster, replica_facts, upstream));
     (lacks > 0).then(|| {
-        format!("that one lags {lag} s and lacks {lacks} transactions; it would be waited for, for {CATCH_UP_S} s at most")
+        format!(
+            "the new source is {lag} s behind and lacks {lacks} of the replica's transactions; a \
+             move waits at most {CATCH_UP_S} s for it"
+        )
     })
 }
 
-fn holds_what_is_needed(below: &ServerFacts, above: &ServerFacts) -> Option<String> {
-    let receives_again = below.channels.iter().any(|channel| has_delayed_relay_log(below, channel));
-    let gone =
-        above.has_purged_for(&if receives_again { below.executed.clone() } else { below.in_hand() })?;
-    Some(format!("it needs {gone}, which that one has purged from its binlogs"))
+fn holds_what_is_needed(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> {
+    let receives_again =
+        replica_facts.channels.iter().any(|channel| has_delayed_relay_log(replica_facts, channel));
+    let gone = upstream.has_purged_for(&if receives_again {
+        replica_facts.executed.clone()
+    } else {
+        replica_facts.in_hand()
+    })?;
+    Some(format!("it needs {gone}, which the new source has purged from its binlogs"))
 }
 
-/// What only one of the two holds, and the primary does not: it would never come, or would spread.
+/// Returns the obstacle if only one of the two servers has some errant transactions. The new source would
+/// never receive the replica's, and its own would spread to the replica.
 fn holds_nothing_more(
-    fleet: &Fleet<'_>,
+    topology: &Fleet<'_>,
     replica: &Seat<'_>,
     source: &Seat<'_>,
-    below: &ServerFacts,
-    above: &ServerFacts,
+    replica_facts: &ServerFacts,
+    upstream: &ServerFacts,
 ) -> Option<String> {
-    let primary = fleet.primary()?;
+    let primary = topology.primary()?;
     let errant = |set: GtidSet, other: &ServerFacts| -> GtidSet {
         let rest = set.subtract(&other.in_hand()).subtract(&primary.in_hand());
-        // The primary was read at another moment, and writes on.
+        // The primary was probed at a different moment, and keeps writing.
         rest.subtract(&rest.written_by(&primary.identity))
     };
-    // Who followed nobody may have been written on meanwhile: there what it wrote itself counts, too.
-    let asked =
-        if below.channels.is_empty() { below.in_hand() } else { must_hold(fleet.cluster, below, above) };
-    let own = errant(asked, above);
+    // Clients may have written to a detached server, so its own transactions count too.
+    let required = if replica_facts.channels.is_empty() {
+        replica_facts.in_hand()
+    } else {
+        must_hold(topology.cluster, replica_facts, upstream)
+    };
+    let own = errant(required, upstream);
     if !own.is_empty() {
         let address = &replica.member.address;
-        return Some(format!("{address} holds {own}, which the primary lacks (`quorate errant {address}`)"));
+        return Some(format!(
+            "{address} has errant transactions {own}, which the primary lacks (see `quorate errant \
+             {address}`)"
+        ));
     }
-    let is_primary = fleet.cluster.primary.as_ref() == Some(&source.member.server);
-    // What MariaDB has received is a place, which says nothing of what stands before it.
-    let theirs = match above.identity.flavor {
-        Flavor::MySql => errant(above.in_hand(), below),
-        Flavor::MariaDb => errant(above.executed.clone(), below),
+    let is_primary = topology.cluster.primary.as_ref() == Some(&source.member.server);
+    // MariaDB's received set is only a position, which does not show what precedes it.
+    let theirs = match upstream.identity.flavor {
+        Flavor::MySql => errant(upstream.in_hand(), replica_facts),
+        Flavor::MariaDb => errant(upstream.executed.clone(), replica_facts),
     };
     let spreads = !is_primary && !theirs.is_empty();
     spreads.then(|| {
-        format!("{} holds {theirs}, which the primary lacks: it would spread", source.member.address)
+        format!(
+            "{} has errant transactions {theirs}, which the primary lacks; they would spread to the replica",
+            source.member.address
+        )
     })
 }

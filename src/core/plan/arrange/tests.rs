@@ -1,4 +1,5 @@
-//! Random fleets and random wishes: the end is what was wished, and each state on the way is valid.
+//! Tests the topology planner, partly on random topologies: the requested topology is reached, and every
+//! intermediate one is valid.
 
 use super::*;
 use crate::{
@@ -17,13 +18,14 @@ use crate::{
     },
 };
 
-/// The next of a row of numbers below `most`; each seed has its own row.
-fn next(seed: &mut u64, most: u32) -> u32 {
+/// Returns the next pseudo-random number below `limit` and advances `seed`.
+fn next(seed: &mut u64, limit: u32) -> u32 {
     *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    ((*seed >> 33) % u64::from(most)) as u32
+    ((*seed >> 33) % u64::from(limit)) as u32
 }
 
-/// Server 1 is the primary; every other one follows a random one of those before it.
+/// Builds a random topology in which server 1 is the primary and every other server replicates from one with
+/// a lower number.
 fn fleet(seed: &mut u64, size: u32) -> (Cluster, BTreeMap<ServerId, ServerFacts>) {
     let mut cluster = samples::cluster(Flavor::MySql, size);
     let mut facts = BTreeMap::from([(samples::id(1), samples::facts(Flavor::MySql, 1))]);
@@ -34,9 +36,9 @@ fn fleet(seed: &mut u64, size: u32) -> (Cluster, BTreeMap<ServerId, ServerFacts>
 }
 
 fn follow(cluster: &mut Cluster, facts: &mut BTreeMap<ServerId, ServerFacts>, n: u32, source: u32) {
-    let mut said = samples::facts(Flavor::MySql, n);
-    said.channels = vec![samples::channel(Flavor::MySql, source)];
-    facts.insert(samples::id(n), said);
+    let mut probed = samples::facts(Flavor::MySql, n);
+    probed.channels = vec![samples::channel(Flavor::MySql, source)];
+    facts.insert(samples::id(n), probed);
     if let Some(member) = cluster.members.get_mut(&samples::id(n)) {
         member.source = Some(samples::id(source));
     }
@@ -45,9 +47,9 @@ fn follow(cluster: &mut Cluster, facts: &mut BTreeMap<ServerId, ServerFacts>, n:
 fn planned(
     cluster: &Cluster,
     facts: &BTreeMap<ServerId, ServerFacts>,
-    wish: &Edges,
+    requested: &Edges,
 ) -> Result<Plan, Refusal> {
-    plan(&Fleet::new(cluster, facts), wish)
+    plan(&Fleet::new(cluster, facts), requested)
 }
 
 fn reaches_the_primary(cluster: &Cluster, server: &ServerId) -> bool {
@@ -63,14 +65,14 @@ fn reaches_the_primary(cluster: &Cluster, server: &ServerId) -> bool {
 }
 
 #[test]
-fn any_tree_becomes_any_other_and_nobody_is_in_a_ring_on_the_way() {
+fn any_topology_is_reached_without_an_intermediate_loop() {
     for seed in 0..300_u64 {
-        let mut row = seed;
-        let size = 2 + next(&mut row, 24);
-        let (mut cluster, facts) = fleet(&mut row, size);
-        let (other, _) = fleet(&mut row, size);
-        // The same shape with other names in it: the second may stand above the third, and below it.
-        let shift = next(&mut row, size);
+        let mut rng = seed;
+        let size = 2 + next(&mut rng, 24);
+        let (mut cluster, facts) = fleet(&mut rng, size);
+        let (other, _) = fleet(&mut rng, size);
+        // Relabel the servers, so that two servers can be in opposite order in the two topologies.
+        let shift = next(&mut rng, size);
         let rename = |id: &ServerId| {
             let n: u32 = id.0.rsplit('-').next().and_then(|n| n.parse().ok()).unwrap();
             if n == 1 { id.clone() } else { samples::id(2 + (n - 2 + shift) % (size - 1)) }
@@ -78,64 +80,69 @@ fn any_tree_becomes_any_other_and_nobody_is_in_a_ring_on_the_way() {
         let edge = |member: &crate::core::structure::Member| {
             Some((rename(&member.server), rename(member.source.as_ref()?)))
         };
-        let wish: Edges = other.members.values().filter_map(edge).collect();
-        let plan = planned(&cluster, &facts, &wish).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        let requested: Edges = other.members.values().filter_map(edge).collect();
+        let plan = planned(&cluster, &facts, &requested).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
         for stage in &plan.stages {
             let mut jobs = stage.clone();
-            // Whichever ends first.
+            // The jobs of a stage may finish in any order.
             while !jobs.is_empty() {
-                let job = jobs.swap_remove(next(&mut row, jobs.len() as u32) as usize);
+                let job = jobs.swap_remove(next(&mut rng, jobs.len() as u32) as usize);
                 cluster.members.get_mut(&job.server).unwrap().source = job.source().cloned();
                 for server in cluster.members.keys() {
                     assert!(reaches_the_primary(&cluster, server), "seed {seed}: {server} after {job:?}");
                 }
             }
         }
-        for (server, source) in &wish {
+        for (server, source) in &requested {
             assert_eq!(cluster.members[server].source.as_ref(), Some(source), "seed {seed}");
         }
-        assert_eq!(planned(&cluster, &facts, &wish), Ok(Plan::default()), "seed {seed}: the same wish again");
+        assert_eq!(
+            planned(&cluster, &facts, &requested),
+            Ok(Plan::default()),
+            "seed {seed}: repeating the request changes nothing"
+        );
     }
 }
 
-/// Whoever has purged something serves only those who hold it: the planner leaves no edge where that is not so.
+/// The planner never points a replica at a source that has purged transactions which the replica lacks.
 #[test]
-fn nobody_is_sent_to_ask_for_what_is_purged() {
+fn no_replica_is_moved_to_a_source_that_purged_what_it_needs() {
     let of_primary = |until: u32| samples::set(&format!("{}:1-{until}", samples::id(1)));
     let (mut planned_ones, mut refused) = (0, 0);
     for seed in 0..400_u64 {
-        let mut row = seed;
-        let size = 3 + next(&mut row, 12);
-        let (cluster, mut facts) = fleet(&mut row, size);
+        let mut rng = seed;
+        let size = 3 + next(&mut rng, 12);
+        let (cluster, mut facts) = fleet(&mut rng, size);
         for n in 1..=size {
-            let said = facts.get_mut(&samples::id(n)).unwrap();
-            let held = if n == 1 { 100 } else { 80 + next(&mut row, 20) };
-            said.executed = of_primary(held);
-            said.purged = Some(of_primary(60 + next(&mut row, 25)));
+            let probed = facts.get_mut(&samples::id(n)).unwrap();
+            let held = if n == 1 { 100 } else { 80 + next(&mut rng, 20) };
+            probed.executed = of_primary(held);
+            probed.purged = Some(of_primary(60 + next(&mut rng, 25)));
         }
-        let (other, _) = fleet(&mut row, size);
+        let (other, _) = fleet(&mut rng, size);
         let edge =
             |member: &crate::core::structure::Member| Some((member.server.clone(), member.source.clone()?));
-        let wish: Edges = other.members.values().filter_map(edge).collect();
-        let asks_in_vain = |server: &ServerId, source: &ServerId| {
+        let requested: Edges = other.members.values().filter_map(edge).collect();
+        let needs_purged = |server: &ServerId, source: &ServerId| {
             let purged = facts[source].purged.as_ref().unwrap();
             !facts[server].executed.contains(purged)
         };
-        let moved =
-            wish.iter().filter(|(server, source)| cluster.members[*server].source.as_ref() != Some(*source));
-        let in_vain = moved.filter(|(server, source)| asks_in_vain(server, source)).count();
-        match planned(&cluster, &facts, &wish) {
+        let moved = requested
+            .iter()
+            .filter(|(server, source)| cluster.members[*server].source.as_ref() != Some(*source));
+        let needing_purged = moved.filter(|(server, source)| needs_purged(server, source)).count();
+        match planned(&cluster, &facts, &requested) {
             Ok(plan) => {
                 planned_ones += 1;
-                assert_eq!(in_vain, 0, "seed {seed}");
+                assert_eq!(needing_purged, 0, "seed {seed}");
                 let jobs = plan.stages.iter().flatten();
-                assert!(jobs.into_iter().all(|job| !asks_in_vain(&job.server, job.source().unwrap())));
+                assert!(jobs.into_iter().all(|job| !needs_purged(&job.server, job.source().unwrap())));
             }
             Err(Refusal::CannotFollow { each }) => {
                 refused += 1;
                 assert_eq!(
                     each.iter().filter(|why| why.contains("has purged from its binlogs")).count(),
-                    in_vain
+                    needing_purged
                 );
             }
             Err(other) => panic!("seed {seed}: {other}"),
@@ -144,13 +151,14 @@ fn nobody_is_sent_to_ask_for_what_is_purged() {
     assert!(planned_ones > 20 && refused > 20, "{planned_ones} planned, {refused} refused");
 }
 
-/// What is said against moving server 4 below server 2, both replicas of server 1, once `change` was made.
+/// Applies `change`, then returns the refusal (or the number of stages) for moving server 4 below its
+/// sibling, server 2.
 fn refusal(change: impl Fn(&mut Cluster, &mut BTreeMap<ServerId, ServerFacts>)) -> String {
     let mut cluster = samples::cluster(Flavor::MySql, 4);
     let mut facts = (1..=4).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
     change(&mut cluster, &mut facts);
-    let wish = Edges::from([(samples::id(4), samples::id(2))]);
-    planned(&cluster, &facts, &wish)
+    let requested = Edges::from([(samples::id(4), samples::id(2))]);
+    planned(&cluster, &facts, &requested)
         .map_or_else(|why| why.to_string(), |plan| format!("{} stages", plan.stages.len()))
 }
 
@@ -161,12 +169,15 @@ fn a_refusal_names_both_servers_and_the_numbers() {
         refusal(move |_, facts| change(facts.get_mut(&samples::id(n)).unwrap()))
     };
     for (why, expected) in [
-        (of(2, |f| f.log_replica_updates = false), "db2:3306 does not log what it applies"),
+        (
+            of(2, |f| f.log_replica_updates = false),
+            "db2:3306 does not write replicated transactions to its binlog",
+        ),
         (of(2, |f| f.log_bin = false), "db2:3306 writes no binlog"),
-        (of(2, |f| f.version.number = (10, 0, 0)), "an older series"),
-        (of(4, |f| f.binlog_format = Some("MIXED".into())), "MIXED cannot hold ROW"),
+        (of(2, |f| f.version.number = (10, 0, 0)), "an older major version"),
+        (of(4, |f| f.binlog_format = Some("MIXED".into())), "MIXED cannot log the new source's ROW"),
         (of(2, |f| f.channels[0].filtered = true), "replication filters"),
-        (of(2, |f| f.channels[0].applier_running = false), "does not replicate itself"),
+        (of(2, |f| f.channels[0].applier_running = false), "is not replicating"),
         (of(2, |f| f.channels[0].delay_s = 3_600), "delayed by 3600 s"),
         (of(4, |f| f.channels[0].by_gtid = false), "binlog_marks_ms"),
         (
@@ -174,21 +185,21 @@ fn a_refusal_names_both_servers_and_the_numbers() {
             "needs 00000000-0000-0000-0000-000000000001:1-7",
         ),
         (of(4, |f| f.executed = samples::set(&format!("{}:1-3", samples::id(9)))), "which the primary lacks"),
-        (refusal(|_, facts| drop(facts.remove(&samples::id(2)))), "db2:3306 does not answer"),
+        (refusal(|_, facts| drop(facts.remove(&samples::id(2)))), "db2:3306 is unreachable"),
         (refusal(|cluster, facts| follow(cluster, facts, 2, 4)), "which would replicate from db4:3306"),
     ] {
         assert!(why.contains(expected) && why.contains("db4:3306"), "{why}");
     }
 }
 
-/// Servers 2 and 3 below server 1, 4 below 3, 5 below 4, all by file and position.
+/// Servers 2 and 3 replicate from server 1, 4 from 3, and 5 from 4, all by file and position.
 #[test]
-fn by_coordinates_a_place_is_known_one_step_away() {
+fn a_replica_without_gtid_moves_only_one_step() {
     let mut cluster = samples::cluster(Flavor::MySql, 5);
     let mut facts = (1..=5).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
     follow(&mut cluster, &mut facts, 4, 3);
     follow(&mut cluster, &mut facts, 5, 4);
-    facts.values_mut().flat_map(|said| &mut said.channels).for_each(|channel| channel.by_gtid = false);
+    facts.values_mut().flat_map(|probed| &mut probed.channels).for_each(|channel| channel.by_gtid = false);
     let moved = |edges: &[(u32, u32)]| {
         planned(
             &cluster,
@@ -196,7 +207,10 @@ fn by_coordinates_a_place_is_known_one_step_away() {
             &edges.iter().map(|(who, to)| (samples::id(*who), samples::id(*to))).collect(),
         )
     };
-    assert!(moved(&[(4, 1)]).unwrap().through.contains(&samples::id(3)), "its guide stays meanwhile");
+    assert!(
+        moved(&[(4, 1)]).unwrap().through.contains(&samples::id(3)),
+        "the reference server must stay in place during the move"
+    );
     assert_eq!(moved(&[(3, 2)]).unwrap().stages.len(), 1);
     assert_eq!(moved(&[(4, 1), (3, 4)]).unwrap().stages.len(), 2, "a swap: up, then below a sibling");
     for far in [&[(4, 2)][..], &[(4, 1), (5, 3)]] {
@@ -204,9 +218,9 @@ fn by_coordinates_a_place_is_known_one_step_away() {
     }
 }
 
-/// What a source holds alone it would send to whoever follows it.
+/// A source would send its errant transactions to every replica that is moved below it.
 #[test]
-fn transactions_that_the_primary_lacks_spread_nowhere() {
+fn a_move_that_would_spread_errant_transactions_is_refused() {
     for (flavor, shared, own) in [
         (Flavor::MySql, format!("{}:1-9", samples::id(1)), format!("{}:1-3", samples::id(9))),
         (Flavor::MariaDb, "0-1-9".into(), "0-9-12".into()),
@@ -215,23 +229,23 @@ fn transactions_that_the_primary_lacks_spread_nowhere() {
         let set = |text: &str| GtidSet::parse(flavor, text).unwrap();
         let held = |n| ServerFacts { executed: set(&shared), ..samples::facts(flavor, n) };
         let mut facts: BTreeMap<ServerId, ServerFacts> = (1..=4).map(|n| (samples::id(n), held(n))).collect();
-        let wish = Edges::from([(samples::id(4), samples::id(2))]);
-        assert!(planned(&cluster, &facts, &wish).is_ok(), "{flavor:?}");
+        let requested = Edges::from([(samples::id(4), samples::id(2))]);
+        assert!(planned(&cluster, &facts, &requested).is_ok(), "{flavor:?}");
         facts.get_mut(&samples::id(2)).unwrap().executed.merge(&set(&own));
-        let why = planned(&cluster, &facts, &wish).expect_err("it would spread").to_string();
-        assert!(why.contains(&own) && why.contains("it would spread"), "{why}");
+        let why = planned(&cluster, &facts, &requested).expect_err("it would spread").to_string();
+        assert!(why.contains(&own) && why.contains("they would spread"), "{why}");
     }
 }
 
 #[test]
-fn a_server_forgets_only_what_nobody_would_miss_or_send_again() {
+fn errant_gtids_are_not_removed_from_a_source_or_if_they_would_be_resent() {
     let mut cluster = samples::cluster(Flavor::MySql, 4);
     let mut facts = (1..=4).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
     follow(&mut cluster, &mut facts, 3, 2);
     facts
         .values_mut()
         .skip(1)
-        .for_each(|said| said.executed = samples::set(&format!("{}:1", samples::id(2))));
+        .for_each(|probed| probed.executed = samples::set(&format!("{}:1", samples::id(2))));
     let rebuilt = |n| {
         chores::plan(&State::default(), &Fleet::new(&cluster, &facts), &samples::id(n), &Want::RebuildErrant)
     };
@@ -240,9 +254,9 @@ fn a_server_forgets_only_what_nobody_would_miss_or_send_again() {
     assert_eq!(rebuilt(4).unwrap().0.stages.len(), 1);
 }
 
-/// One `FLUSH` on a source must not tie its replicas to it, least of all when it is dead.
+/// A single `FLUSH` on a source must not tie its replicas to it, especially when that source is dead.
 #[test]
-fn what_its_source_wrote_keeps_no_replica_from_leaving_it() {
+fn writes_of_an_intermediate_source_do_not_prevent_a_move() {
     let below_writer = |state: MemberState| {
         refusal(|cluster, facts| {
             follow(cluster, facts, 4, 3);
@@ -252,43 +266,47 @@ fn what_its_source_wrote_keeps_no_replica_from_leaving_it() {
         })
     };
     assert_eq!(below_writer(MemberState::Normal), "1 stages");
-    assert!(below_writer(MemberState::Replaced).contains("which the primary lacks"), "a failover lost that");
+    assert!(
+        below_writer(MemberState::Replaced).contains("which the primary lacks"),
+        "a former primary's writes were lost in the failover"
+    );
 }
 
 #[test]
-fn a_chain_is_made_in_one_stage_and_a_move_by_hand_counts_at_once() {
+fn a_chain_takes_one_stage_and_a_manual_move_counts_at_once() {
     let cluster = samples::cluster(Flavor::MySql, 5);
     let mut facts = (1..=5).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
     let chain = (3..=5).map(|n| (samples::id(n), samples::id(n - 1))).collect();
     assert_eq!(planned(&cluster, &facts, &chain).unwrap().stages.len(), 1);
     follow(&mut cluster.clone(), &mut facts, 3, 2);
-    let said = Fleet::new(&cluster, &facts).as_they_say();
-    assert_eq!(plan(&said, &[(samples::id(3), samples::id(1))].into()).unwrap().stages.len(), 1);
-    assert!(plan(&said, &[(samples::id(2), samples::id(3))].into()).is_err(), "a ring");
+    let probed = Fleet::new(&cluster, &facts).as_they_say();
+    assert_eq!(plan(&probed, &[(samples::id(3), samples::id(1))].into()).unwrap().stages.len(), 1);
+    assert!(plan(&probed, &[(samples::id(2), samples::id(3))].into()).is_err(), "a replication loop");
 }
 
 #[test]
-fn nothing_counts_on_an_acker_that_is_being_moved_nor_on_a_replica_that_takes_writes() {
+fn plans_rely_on_neither_a_moving_acker_nor_a_writable_replica() {
     let mut cluster = samples::cluster(Flavor::MySql, 4);
     cluster.durability = Durability::SemiSync { acks: 2, ackers: (2..=4).map(samples::id).collect() };
     let mut facts: BTreeMap<_, _> =
         (1..=4).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
     facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
-    let (wish, moved, state) = ([(samples::id(3), samples::id(2))].into(), samples::id(4), State::default());
+    let (requested, moved, state) =
+        ([(samples::id(3), samples::id(2))].into(), samples::id(4), State::default());
     let mut fleet = Fleet::new(&cluster, &facts).by(&state);
     let checked =
-        |fleet: &Fleet<'_>| acks::enough::check(&state, fleet, &mut plan(fleet, &wish).unwrap(), &[]);
+        |fleet: &Fleet<'_>| acks::enough::check(&state, fleet, &mut plan(fleet, &requested).unwrap(), &[]);
     assert!(checked(&fleet).is_ok());
     fleet.in_work.insert(&moved);
     assert!(checked(&fleet).unwrap_err().to_string().contains("1 servers would be left"));
     let open = facts.get_mut(&samples::id(2)).unwrap();
     (open.read_only, open.super_read_only) = (false, Some(false));
-    let refused = plan(&Fleet::new(&cluster, &facts).by(&state), &wish).unwrap_err();
-    assert!(refused.to_string().contains("db2:3306 takes clients' writes"));
+    let refused = plan(&Fleet::new(&cluster, &facts).by(&state), &requested).unwrap_err();
+    assert!(refused.to_string().contains("db2:3306 is writable"));
 }
 
 #[test]
-fn who_was_drained_and_who_was_detached_find_back() {
+fn return_and_attach_restore_the_former_sources() {
     let (mut cluster, mut facts) = (samples::cluster(Flavor::MySql, 5), BTreeMap::new());
     facts.extend((1..=5).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))));
     (3..=5).for_each(|n| follow(&mut cluster, &mut facts, n, 2));
@@ -341,12 +359,12 @@ fn who_was_drained_and_who_was_detached_find_back() {
     assert_eq!(edges, Edges::from([(samples::id(4), samples::id(1))]));
     let attach = plan(&fleet, &edges).unwrap();
     assert!(matches!(&attach.stages[0][0].deed, Deed::Follow { from: None, .. }));
-    // What was written on it meanwhile would stay there alone.
+    // Writes that the server took while it was detached are errant.
     facts.get_mut(&samples::id(4)).unwrap().executed = samples::set(&format!("{}:1-3", samples::id(4)));
     let why = plan(&Fleet::new(&after, &facts), &edges).unwrap_err().to_string();
     assert!(why.contains(":1-3, which the primary lacks"), "{why}");
 
-    // Server 3 came back, and somebody moved it up again: another return leaves it there.
+    // Server 3 was returned and then moved up again, so a second return leaves it where it is.
     let follow = |from, to| {
         let (from, to) = (Some(samples::id(from)), samples::id(to));
         vec![vec![Job { server: samples::id(3), deed: Deed::Follow { channel: String::new(), from, to } }]]
@@ -359,7 +377,7 @@ fn who_was_drained_and_who_was_detached_find_back() {
 }
 
 #[test]
-fn semi_sync_begins_with_those_who_acknowledge_and_ends_with_them() {
+fn replicas_enable_semi_sync_first_and_disable_it_last() {
     let mut cluster = samples::cluster(Flavor::MySql, 3);
     let mut facts: BTreeMap<ServerId, ServerFacts> =
         (1..=3).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
@@ -370,12 +388,12 @@ fn semi_sync_begins_with_those_who_acknowledge_and_ends_with_them() {
     assert_eq!(sizes(&cluster, &facts, 1), Ok(vec![2, 1]));
     assert_eq!(sizes(&cluster, &facts, 0), Ok(vec![]));
     let why: Result<_, String> = sizes(&cluster, &facts, 3);
-    assert!(why.unwrap_err().contains("would wait for 3 acknowledgements, and 2 replicas are there"));
-    for (server, said) in &mut facts {
+    assert!(why.unwrap_err().contains("would wait for 3 acknowledgements, but only 2 replicas can"));
+    for (server, probed) in &mut facts {
         let is_source = *server == samples::id(1);
-        said.semi_sync.replica_enabled = Some(!is_source);
-        said.semi_sync.source_enabled = Some(is_source);
-        said.semi_sync.source_wait_for = Some(1);
+        probed.semi_sync.replica_enabled = Some(!is_source);
+        probed.semi_sync.source_enabled = Some(is_source);
+        probed.semi_sync.source_wait_for = Some(1);
     }
     cluster.desired.semi_sync = SemiSyncGoal::On { acks: 1 };
     assert_eq!(sizes(&cluster, &facts, 1), Ok(vec![1]), "the timeout is not at its maximum");
@@ -384,20 +402,21 @@ fn semi_sync_begins_with_those_who_acknowledge_and_ends_with_them() {
     assert_eq!(sizes(&cluster, &facts, 0), Ok(vec![1, 2]));
 }
 
-/// To be timed from outside: `cargo test --release --lib a_thousand_plans -- --ignored`.
+/// A benchmark. Time it with `time cargo test --release --lib a_thousand_plans -- --ignored`.
 #[test]
 #[ignore = "a measurement"]
 fn a_thousand_plans_for_two_hundred_servers() {
-    let mut row = 7;
-    let (cluster, facts) = fleet(&mut row, 200);
-    let wish: Edges = (3..=200).map(|n| (samples::id(n), samples::id(1 + next(&mut row, n - 1)))).collect();
+    let mut rng = 7;
+    let (cluster, facts) = fleet(&mut rng, 200);
+    let requested: Edges =
+        (3..=200).map(|n| (samples::id(n), samples::id(1 + next(&mut rng, n - 1)))).collect();
     for _ in 0..1_000 {
-        plan(&Fleet::new(&cluster, &facts), &wish).unwrap();
+        plan(&Fleet::new(&cluster, &facts), &requested).unwrap();
     }
 }
 
 #[test]
-fn people_ask_in_their_own_terms() {
+fn each_move_request_yields_the_expected_sources() {
     let mut cluster = samples::cluster(Flavor::MySql, 6);
     let mut facts = (1..=6).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
     for (n, source) in [(3, 2), (4, 2), (5, 3)] {
@@ -425,21 +444,25 @@ fn people_ask_in_their_own_terms() {
     };
     assert_eq!(replicas(None).unwrap(), "6<2");
     assert_eq!(replicas(Some("*2:3*")).unwrap(), "6<2");
-    assert!(replicas(Some("eu-*")).unwrap_err().contains("no other replicas like `eu-*`"));
+    assert!(replicas(Some("eu-*")).unwrap_err().contains("no other replicas matching `eu-*`"));
     assert_eq!(edges(Ask::Drain { servers: vec![id(2)] }).unwrap(), "1<3 1<4");
-    assert_eq!(edges(Ask::Drain { servers: vec![id(2), id(3)] }).unwrap(), "1<4 1<5", "both are out");
+    assert_eq!(
+        edges(Ask::Drain { servers: vec![id(2), id(3)] }).unwrap(),
+        "1<4 1<5",
+        "both servers are drained"
+    );
     assert!(
         edges(Ask::Drain { servers: vec![id(1)] })
             .unwrap_err()
-            .contains("db1:3306 replicates from no member")
+            .contains("db1:3306 does not replicate from a member")
     );
 }
 
 #[test]
-fn replicas_of_a_dead_source_go_to_a_sibling_in_their_datacenter_and_nobody_is_forgotten() {
+fn orphans_move_to_a_sibling_of_the_dead_source_in_their_datacenter() {
     let mut cluster = samples::cluster(Flavor::MySql, 8);
     let mut facts = (1..=8).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
-    // 2, 3 and 4 follow the primary; the others follow 2, which dies.
+    // Servers 2, 3 and 4 replicate from the primary. The others replicate from 2, which dies.
     for n in 5..=8 {
         follow(&mut cluster, &mut facts, n, 2);
         facts.get_mut(&samples::id(n)).unwrap().channels[0].receiver = Receiver::Connecting;
@@ -460,20 +483,24 @@ fn replicas_of_a_dead_source_go_to_a_sibling_in_their_datacenter_and_nobody_is_f
     };
     let of = |numbers: [u32; 4]| numbers.map(samples::id).to_vec();
     let fleet = Fleet::new(&cluster, &facts);
-    assert_eq!(places(&fleet, &[]), of([3, 4, 3, 4]), "side by side");
+    assert_eq!(places(&fleet, &[]), of([3, 4, 3, 4]), "spread evenly");
     assert_eq!(places(&fleet, &[4, 7, 8]), of([3, 3, 4, 4]), "in their datacenters");
-    assert_eq!(places(&fleet, &[6, 7, 8]), of([3, 4, 6, 6]), "one of their own leaves the datacenter");
+    assert_eq!(places(&fleet, &[6, 7, 8]), of([3, 4, 6, 6]), "only one orphan replicates across datacenters");
     let mut purged = facts.clone();
     let first = |until: u32| samples::set(&format!("{}:1-{until}", samples::id(1)));
     for (n, holds, lacks) in [(1, 9, true), (3, 9, true), (4, 9, true), (7, 8, false)] {
-        let said = purged.get_mut(&samples::id(n)).unwrap();
-        (said.executed, said.purged) = (first(holds), lacks.then(|| first(5)));
+        let probed = purged.get_mut(&samples::id(n)).unwrap();
+        (probed.executed, probed.purged) = (first(holds), lacks.then(|| first(5)));
     }
-    assert_eq!(places(&Fleet::new(&cluster, &purged), &[]), of([7, 7, 3, 7]), "only it has what they need");
+    assert_eq!(
+        places(&Fleet::new(&cluster, &purged), &[]),
+        of([7, 7, 3, 7]),
+        "only server 7 has the binlogs that the others need"
+    );
     let mut alone = facts.clone();
     alone.retain(|server, _| ![3, 4].map(samples::id).contains(server));
-    assert_eq!(places(&Fleet::new(&cluster, &alone), &[]), of([1, 1, 1, 1]), "the one above");
-    // Who does not answer is left where he is, and keeps nobody back.
+    assert_eq!(places(&Fleet::new(&cluster, &alone), &[]), of([1, 1, 1, 1]), "the dead source's source");
+    // An unreachable replica is not moved, and does not hold up the others.
     alone.remove(&samples::id(8));
     let found = rescue::plan(&Fleet::new(&cluster, &alone), &dead, |_| None);
     assert_eq!(found.edges.len(), 3);

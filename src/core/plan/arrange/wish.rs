@@ -1,4 +1,4 @@
-//! From what a person wishes to the operation that does it.
+//! Turns an operator's request into the operation that carries it out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,36 +15,36 @@ use crate::{
     },
 };
 
-/// A wish with its names resolved.
+/// An operator's request, with server names resolved to IDs.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Wish {
-    /// Who is to follow whom.
+    /// Moves replicas.
     Edges(Ask),
-    /// What one server is to do.
+    /// Runs a command on one server.
     Tend(ServerId, Want),
-    /// Who is to follow nobody.
+    /// Detaches servers from their sources.
     Detach(Vec<ServerId>),
-    /// How many acknowledgements a commit is to wait for.
+    /// Sets how many acknowledgements a commit waits for.
     SemiSync(u32),
 }
 
-/// What the servers of a cluster said for one wish. One that is silent is waited for, and much can happen meanwhile.
+/// The facts read from a cluster's servers to plan one request. Reading waits for unresponsive servers, so
+/// the cluster may change meanwhile.
 #[derive(Debug, Clone)]
 pub struct Reading {
-    /// Whose servers.
     pub cluster: ClusterId,
-    /// Primary epoch before they were asked.
+    /// The primary epoch before the servers were read.
     epoch: u64,
-    /// Structure generation before they were asked.
+    /// The structure generation before the servers were read.
     generation: u64,
-    /// Log time before they were asked. The facts may predate an operation that ended later.
+    /// The log time before the servers were read. The facts may predate an operation that ended later.
     pub since_ms: u64,
-    /// Of those that answered.
+    /// The facts of the servers that responded.
     pub facts: BTreeMap<ServerId, ServerFacts>,
 }
 
 impl Reading {
-    /// Before anybody is asked.
+    /// Starts a reading. Call this before any server is read.
     pub fn begin(cluster: &Cluster) -> Self {
         let Cluster { id, epoch, generation, .. } = cluster;
         Self {
@@ -72,54 +72,55 @@ impl Reading {
                 now: cluster.epoch,
             });
         }
-        let mut fleet = Fleet::new(cluster, &self.facts).by(state);
-        fleet.in_work.extend(self.overtaken_by(state).flat_map(Operation::holds));
-        // A record that changed meanwhile may be newer than their words.
-        Ok(if cluster.generation == self.generation { fleet.as_they_say() } else { fleet })
+        let mut topology = Fleet::new(cluster, &self.facts).by(state);
+        topology.in_work.extend(self.overtaken_by(state).flat_map(Operation::holds));
+        // If the record changed during the reading, it may be newer than the facts.
+        Ok(if cluster.generation == self.generation { topology.as_they_say() } else { topology })
     }
 }
 
-/// The operation, and what should be known of it beforehand. It has no stages where all is as wished.
+/// Plans the request, and returns the operation with its warnings. The operation has no stages if nothing
+/// needs to change.
 pub fn start(
     state: &State,
     reading: &Reading,
-    wish: &Wish,
+    request: &Wish,
 ) -> Result<(StartOperation, Vec<String>), Refusal> {
-    let fleet = reading.fleet(state)?;
-    let drained = match wish {
+    let topology = reading.fleet(state)?;
+    let drained = match request {
         Wish::Edges(Ask::Drain { servers }) => servers.as_slice(),
         _ => &[],
     };
-    if fleet.cluster.primary.as_ref().is_some_and(|primary| drained.contains(primary)) {
+    if topology.cluster.primary.as_ref().is_some_and(|primary| drained.contains(primary)) {
         // The primary itself cannot be drained. The client asks anyway, to learn before its switchover whether enough ackers stay.
-        enough::check(state, &fleet, &mut Plan::default(), drained)?;
+        enough::check(state, &topology, &mut Plan::default(), drained)?;
     }
-    let (mut plan, words) = planned(state, &fleet, wish)?;
-    match wish {
-        Wish::SemiSync(acks) => enough::check_raise(state, &fleet, &mut plan, *acks)?,
-        _ => enough::check(state, &fleet, &mut plan, drained)?,
+    let (mut plan, description) = planned(state, &topology, request)?;
+    match request {
+        Wish::SemiSync(acks) => enough::check_raise(state, &topology, &mut plan, *acks)?,
+        _ => enough::check(state, &topology, &mut plan, drained)?,
     }
-    if let Wish::Edges(Ask::Return { servers }) = wish {
-        enough::restore(state, &fleet, &mut plan, servers);
+    if let Wish::Edges(Ask::Return { servers }) = request {
+        enough::restore(state, &topology, &mut plan, servers);
     }
     let drained: BTreeSet<ServerId> = drained.iter().cloned().collect();
-    let notes = notes::of(&fleet, &plan);
-    Ok((StartOperation { drained, ..plan.into_operation(fleet.cluster, words) }, notes))
+    let notes = notes::of(&topology, &plan);
+    Ok((StartOperation { drained, ..plan.into_operation(topology.cluster, description) }, notes))
 }
 
-fn planned(state: &State, fleet: &Fleet<'_>, wish: &Wish) -> Result<(Plan, String), Refusal> {
-    Ok(match wish {
-        Wish::Edges(ask) => {
-            let (edges, words) = ask::edges(state, fleet, ask)?;
-            (plan(fleet, &edges)?, words)
+fn planned(state: &State, topology: &Fleet<'_>, request: &Wish) -> Result<(Plan, String), Refusal> {
+    Ok(match request {
+        Wish::Edges(moves) => {
+            let (edges, description) = ask::edges(state, topology, moves)?;
+            (plan(topology, &edges)?, description)
         }
-        Wish::Tend(server, want) => chores::plan(state, fleet, server, want)?,
+        Wish::Tend(server, want) => chores::plan(state, topology, server, want)?,
         Wish::Detach(servers) => {
-            (apart::plan(fleet, servers)?, format!("detach {}", ask::names(fleet, servers)))
+            (apart::plan(topology, servers)?, format!("detach {}", ask::names(topology, servers)))
         }
-        Wish::SemiSync(0) => (acks::plan(fleet, 0)?, "switch semi-sync off".to_owned()),
+        Wish::SemiSync(0) => (acks::plan(topology, 0)?, "switch semi-sync off".to_owned()),
         Wish::SemiSync(acks) => {
-            (acks::plan(fleet, *acks)?, format!("semi-sync with {acks} acknowledgements"))
+            (acks::plan(topology, *acks)?, format!("semi-sync with {acks} acknowledgements"))
         }
     })
 }
@@ -132,28 +133,29 @@ mod tests {
         model::server::Flavor,
     };
 
-    /// Servers 2 to 4 said that they follow the primary; then `meanwhile` happened to the record.
+    /// Servers 2 to 4 reported the primary as their source; then `meanwhile` changes the record. Returns the
+    /// number of planned stages.
     fn wished(meanwhile: fn(&mut Cluster)) -> Result<usize, Refusal> {
         let mut cluster = samples::cluster(Flavor::MySql, 4);
         let facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
         let reading = Reading { facts, ..Reading::begin(&cluster) };
         meanwhile(&mut cluster);
         let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
-        let wish = Wish::Edges(Ask::Below { servers: vec![id(3)], target: id(2) });
-        Ok(start(&state, &reading, &wish)?.0.stages.len())
+        let request = Wish::Edges(Ask::Below { servers: vec![id(3)], target: id(2) });
+        Ok(start(&state, &reading, &request)?.0.stages.len())
     }
 
     #[test]
-    fn words_from_before_a_change_of_the_record_do_not_overrule_it() {
+    fn facts_older_than_a_change_of_the_record_do_not_override_it() {
         fn moved(cluster: &mut Cluster) {
             cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
         }
-        assert_eq!(wished(moved), Ok(1), "the record is old: it was moved back by hand");
+        assert_eq!(wished(moved), Ok(1), "the record is stale: the server was moved back manually");
         let since = wished(|cluster| {
             moved(cluster);
             cluster.generation += 1;
         });
-        assert_eq!(since, Ok(0), "it was moved while they were asked");
+        assert_eq!(since, Ok(0), "the server was moved during the reading");
         assert!(matches!(wished(|cluster| cluster.epoch += 1), Err(Refusal::Outdated { .. })));
     }
 }
