@@ -1,5 +1,5 @@
-//! Plain values that every other part speaks in: addresses, identities, GTID sets, facts, policy.
-//! No I/O, no clock, no decisions.
+//! Plain value types shared by all other modules: addresses, identities, GTID sets, probed facts and policy.
+//! This module does no I/O, reads no clock and makes no decisions.
 
 pub mod access;
 pub mod address;

@@ -1,4 +1,5 @@
-//! What Quorate may do on a server, and what it will use there in a failover, as it was tried while nothing was wrong.
+//! The result of the access check on a server: Quorate's privileges, and the logins and settings that a
+//! failover will depend on. The check runs while the cluster is healthy.
 
 use super::{
     address::Address,
@@ -7,99 +8,95 @@ use super::{
     server::{Flavor, Version},
 };
 
-/// The prefix of the names under which MySQL's persisted variables stand in [`Access::settings`].
+/// The name prefix of MySQL's persisted variables in [`Access::settings`].
 pub const PERSISTED: &str = "persisted_value_of_";
-/// The name under which the value that MariaDB's configuration gives `read_only` stands there.
+/// The name in [`Access::settings`] of the `read_only` value that comes from MariaDB's configuration.
 pub const CONFIGURED_READ_ONLY: &str = "configured_read_only";
 
-/// What one node found out about one server. Nothing in it is secret.
+/// The findings of one node's access check on one server. They contain no secrets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Access {
-    /// Dialect.
     pub flavor: Flavor,
-    /// Version.
     pub version: Version,
-    /// The account of this node as the server knows it, quoted: `'quorate'@'%'`.
+    /// The server account that this node is logged in as, quoted: `'quorate'@'%'`.
     pub account: String,
-    /// What that account may do; `None` where the server did not say.
+    /// The privileges of that account, or `None` if they could not be read.
     pub grants: Option<Grants>,
-    /// What came of a login as replicas do it.
+    /// The result of a test login with the replication account.
     pub replication: Login,
     /// Whether the server offers TLS.
     pub offers_tls: bool,
     /// `@@require_secure_transport`.
     pub demands_tls: bool,
-    /// How it replicates; a primary: how it last did, as far as this node saw.
+    /// The server's replication connections. For a primary, the last ones that this node saw while it was a
+    /// replica.
     pub channels: Vec<Follows>,
-    /// Scheduled events run here.
+    /// Whether the server has enabled scheduled events.
     pub has_events: bool,
-    /// What moves this server to another source without Quorate, in words, each with what ends it.
+    /// Mechanisms outside Quorate that can re-point this server to another source.
     pub movers: Vec<Mover>,
-    /// How far its clock is ahead of this node's, milliseconds; negative: behind.
+    /// How far the server's clock is ahead of this node's, in milliseconds. Negative if it is behind.
     pub clock_off_ms: Option<i64>,
-    /// Settings that a check looks at, under the newer names (`replica`, `source`).
+    /// The server variables that the checks use, under their newer names (`replica`, `source`).
     pub settings: Vec<(String, String)>,
 }
 
-/// A channel's connection, without its password.
+/// The connection settings of a replication channel, without the password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Follows {
-    /// Where it receives from.
     pub source: Address,
-    /// As whom it logs in there.
+    /// The account that the channel uses on the source.
     pub user: String,
-    /// What encrypts it; `None`: nothing does.
+    /// The TLS options, or `None` if the channel is not encrypted.
     pub tls: Option<TlsOptions>,
 }
 
-/// Something that moves replicas by itself.
+/// A mechanism outside Quorate that re-points replicas automatically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mover {
-    /// What it is.
+    /// A human-readable description of the mechanism.
     pub what: String,
-    /// What ends it: a statement, or a sentence.
+    /// How to disable the mechanism: an SQL statement or an instruction.
     pub mend: String,
 }
 
-/// A login with the account that replicas are given.
+/// The result of a test login with the replication account.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Login {
-    /// It is let in.
+    /// The login succeeded.
     Works {
-        /// The account as the server knows it, quoted.
+        /// The server account that the login matched, quoted.
         account: String,
-        /// Whether it may replicate; `None` where the server did not say.
+        /// Whether the account has the replication privilege, or `None` if its grants could not be read.
         may_replicate: Option<bool>,
-        /// Whether that was over TLS.
+        /// Whether the login used TLS.
         over_tls: bool,
     },
-    /// The server does not let it in.
+    /// The server refused the login.
     Refused {
-        /// Account name.
         user: String,
-        /// Server's error number.
+        /// The server's error number.
         code: u16,
-        /// The server's words.
+        /// The server's error message.
         why: String,
-        /// It was let in from here before. Else it may be one for the replicas' hosts alone.
+        /// Whether the login succeeded from this node earlier. If not, the account may be restricted to the
+        /// replicas' hosts.
         worked: bool,
     },
-    /// Not tried, or it came to nothing that says anything.
-    Unknown {
-        /// Why not.
-        why: String,
-    },
+    /// The login was not attempted, or its result was inconclusive.
+    Unknown { why: String },
 }
 
 impl Login {
-    /// Whether a replica that is given these credentials will be let in and served.
+    /// Returns whether a replica with these credentials can log in and replicate.
     pub fn serves(&self) -> bool {
         matches!(self, Self::Works { may_replicate, .. } if *may_replicate != Some(false))
     }
 }
 
 impl Access {
-    /// Whether replicas could certainly not follow this server if it became the primary.
+    /// Returns whether replicas would certainly be unable to replicate from this server if it became the
+    /// primary.
     pub fn turns_replicas_away(&self) -> bool {
         match &self.replication {
             Login::Works { may_replicate, .. } => *may_replicate == Some(false),
@@ -118,7 +115,7 @@ impl Access {
         self.setting(CONFIGURED_READ_ONLY) == Some("ON")
     }
 
-    /// A setting, where it was read.
+    /// Returns the value of a server variable, if it was read.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }

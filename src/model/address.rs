@@ -1,4 +1,4 @@
-//! Where a server or a node listens: host and port, written `host:port`, IPv6 in brackets.
+//! The address of a server or node, written `host:port`, with IPv6 addresses in brackets.
 
 use std::{fmt, str::FromStr};
 
@@ -6,16 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use super::words::tame;
 
-/// A network address. The host may be a name; it is resolved anew on each dial.
+/// A network address. The host may be a name, which is resolved again for each connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     /// Host name or IP address, without brackets, lower case.
     pub host: String,
-    /// TCP port.
     pub port: u16,
 }
 
-/// Why a text is not an address.
+/// The reason why a text is not a valid address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not an address: {why} (write HOST:PORT, or [IPV6]:PORT)")]
 pub struct AddressError {
@@ -24,18 +23,20 @@ pub struct AddressError {
 }
 
 impl Address {
-    /// An address from its parts.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self { host: host.into().to_ascii_lowercase(), port }
     }
 
-    /// An address that a server tells; `None` where nobody could dial it. What this gives can be written and read again.
+    /// Builds an address from values that a server reported. Returns `None` if they are not valid, so every
+    /// result can be printed and parsed again.
     pub fn told(host: &str, port: u16) -> Option<Self> {
-        let fits = port != 0 && !host.is_empty() && host.len() <= HOST_MAX && host.chars().all(is_of_host);
-        fits.then(|| Self::new(host, port))
+        let is_valid =
+            port != 0 && !host.is_empty() && host.len() <= HOST_MAX && host.chars().all(is_of_host);
+        is_valid.then(|| Self::new(host, port))
     }
 
-    /// Whether this is `whole` without what the names of a site all end in, as a terminal shows it.
+    /// Returns whether this address is `whole` without its domain suffix, which is how the CLI abbreviates
+    /// addresses.
     pub fn is_short_for(&self, whole: &Self) -> bool {
         let is_name = self.host.contains(|c: char| c.is_ascii_alphabetic());
         let rest = whole.host.strip_prefix(&self.host);
@@ -87,10 +88,10 @@ impl FromStr for Address {
             return Err(fail("an IPv6 address needs brackets"));
         }
         if host.len() > HOST_MAX {
-            return Err(fail("the host is longer than a name may be"));
+            return Err(fail("the host name is longer than 255 bytes"));
         }
         if !host.chars().all(is_of_host) {
-            return Err(fail("the host has a character that no host name has"));
+            return Err(fail("the host name has an invalid character"));
         }
         let port: u16 = port.parse().map_err(|_| fail("the port is not a number from 1 to 65535"))?;
         if port == 0 {
@@ -129,13 +130,13 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_tells_can_be_read_again() {
+    fn reported_addresses_can_be_parsed_again() {
         let long = "x".repeat(256);
         for host in
             ["db1", "10.0.0.1", "fe80::1%eth0", "a b", "a/b", "a@b", "[::1]", "", "a\nb", "\u{202e}a", &long]
         {
-            if let Some(told) = Address::told(host, 3306) {
-                assert_eq!(told.to_string().parse(), Ok(told), "{host}");
+            if let Some(reported) = Address::told(host, 3306) {
+                assert_eq!(reported.to_string().parse(), Ok(reported), "{host}");
             } else {
                 assert!(!["db1", "10.0.0.1", "fe80::1%eth0"].contains(&host), "{host}");
             }
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_address_says_what_is_wrong() {
+    fn invalid_addresses_are_refused_with_their_cause() {
         for (text, why) in [
             ("db1", "no port"),
             (":3306", "no host"),

@@ -1,6 +1,6 @@
-//! Moments as people write them.
+//! Formats and parses UTC dates and times.
 
-/// Wall time as `2026-01-31 12:34:56.789` UTC.
+/// Formats Unix milliseconds as `2026-01-31 12:34:56.789` in UTC. Zero means "never" and gives `-`.
 pub fn time(unix_ms: u64) -> String {
     if unix_ms == 0 {
         return "-".into();
@@ -19,7 +19,7 @@ pub fn time(unix_ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02} {h:02}:{m:02}:{s:02}.{ms:03}")
 }
 
-/// Unix seconds of `2026-01-31 12:34:56`, UTC; whatever follows is not read.
+/// Parses a UTC time such as `2026-01-31 12:34:56` into Unix seconds. Any text after the seconds is ignored.
 pub fn seconds(text: &str) -> Option<u64> {
     let number = |from: usize, to: usize| text.get(from..to)?.parse::<i64>().ok();
     let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
@@ -40,14 +40,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_date_is_none() {
+    fn invalid_dates_are_refused() {
         for text in ["", "2026-13-01 00:00:00", "2026-12-23", "yesterday at ten, or so"] {
             assert_eq!(seconds(text), None, "{text}");
         }
     }
 
     #[test]
-    fn wall_time_is_a_civil_date() {
+    fn times_are_formatted_and_parsed_in_utc() {
         for (ms, text) in [
             (1, "1970-01-01 00:00:00.001"),
             (951_782_400_000, "2000-02-29 00:00:00.000"),

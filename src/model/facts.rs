@@ -1,4 +1,4 @@
-//! What one probe of one server brought back. A value that was not read is `None`, never false or zero.
+//! The facts that one probe reads from one server. A value that was not read is `None`, never false or zero.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,29 +11,30 @@ use super::{
     server::{Alliance, Identity, Version},
 };
 
-/// Whether two readings date the same start of a server, Unix seconds: the seconds of its clock and of its uptime turn at
-/// different moments.
+/// Returns whether two start times, in Unix seconds, describe the same start of a server. A start time is the
+/// server's clock minus its uptime, and the two tick at different moments, so small differences are
+/// tolerated.
 pub fn is_same_start(one: u64, other: u64) -> bool {
     one.abs_diff(other) <= 2
 }
 
-/// From this uptime on no later start can bear the date of this one ([`is_same_start`]), seconds: two seconds apart count as one,
-/// each date may be off by nearly one, and a second may pass between the two values of which a date is made.
+/// The uptime, in seconds, from which a restart is certain to be detected by [`is_same_start`]. That function
+/// tolerates two seconds, each of the two start times may be off by almost one, and a second may pass between
+/// reading the clock and the uptime.
 pub const DATED_FROM_S: u64 = 5;
 
-/// Everything a finished probe of a server says.
+/// The result of one completed probe of a server. Fields marked "inventory only" are read by a full
+/// inventory, not by every probe.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ServerFacts {
-    /// Who answered.
     pub identity: Identity,
-    /// Its version.
     pub version: Version,
-    /// When the server says it started: its clock minus its uptime, Unix seconds. Jitters by a second (see
+    /// The server's start time in Unix seconds: its clock minus its uptime. It jitters by a second (see
     /// [`is_same_start`]).
     pub started_at_s: Option<u64>,
-    /// For how long it has been up, whole seconds.
     pub uptime_s: Option<u64>,
-    /// `@@report_host`:`@@report_port` where set, else `@@hostname`:`@@port`: where it wants to be dialled.
+    /// The address that the server advertises: `@@report_host`:`@@report_port` if set, otherwise
+    /// `@@hostname`:`@@port`.
     pub reports_as: Option<Address>,
     /// `@@read_only`.
     pub read_only: bool,
@@ -45,7 +46,7 @@ pub struct ServerFacts {
     pub gtid_on: bool,
     /// MySQL: `@@gtid_executed`. MariaDB: `@@gtid_binlog_state` merged with `@@gtid_slave_pos`.
     pub executed: GtidSet,
-    /// MySQL: `@@gtid_purged`. MariaDB: what stood before its oldest binlog; inventory only.
+    /// MySQL: `@@gtid_purged`. MariaDB: the GTID position at the start of the oldest binlog; inventory only.
     pub purged: Option<GtidSet>,
     /// `@@log_bin`.
     pub log_bin: bool,
@@ -53,7 +54,6 @@ pub struct ServerFacts {
     pub log_replica_updates: bool,
     /// `@@binlog_format`.
     pub binlog_format: Option<String>,
-    /// Semi-sync, where the plug-in is there.
     pub semi_sync: SemiSync,
     /// `Threads_connected` and `@@max_connections`.
     pub connections: Option<(u32, u32)>,
@@ -63,26 +63,27 @@ pub struct ServerFacts {
     pub replicas: Option<Vec<ListedReplica>>,
     /// Dump threads in the process list; only read by a full inventory, else `None`.
     pub dump_clients: Option<Vec<DumpClient>>,
-    /// `@@datadir`-independent durability: `(sync_binlog, innodb_flush_log_at_trx_commit)`; inventory only.
+    /// `(sync_binlog, innodb_flush_log_at_trx_commit)`; inventory only.
     pub durability: Option<(u32, u32)>,
-    /// Which groups of nodes have this server's data in their care, by its schema `quorate`. MySQL: inventory only.
+    /// The ownership markers in the server's schema `quorate`. On MySQL, inventory only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<Vec<Claim>>,
-    /// The group of servers it belongs to, if it is one that replicates by itself; inventory only.
+    /// The Group Replication or Galera group that the server belongs to; inventory only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alliance: Option<Alliance>,
-    /// What its binlog leaves out, and what it does by itself; inventory only.
+    /// The server's binlog filters and scheduled events; inventory only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routine: Option<Routine>,
 }
 
 impl ServerFacts {
-    /// Whether ordinary clients can write here, as far as the switches say.
+    /// Returns whether ordinary clients can write, according to `read_only`, `super_read_only` and
+    /// `offline_mode`.
     pub fn writable(&self) -> bool {
         !self.read_only && self.super_read_only != Some(true) && self.offline_mode != Some(true)
     }
 
-    /// Executed and received together: everything this server has in hand.
+    /// Returns all transactions that the server has executed or received into its relay logs.
     pub fn in_hand(&self) -> GtidSet {
         let mut all = self.executed.clone();
         for channel in &self.channels {
@@ -91,30 +92,33 @@ impl ServerFacts {
         all
     }
 
-    /// What a replica that holds `held` would ask it for, and it has purged; `None` where nothing is known to be so.
+    /// Returns the transactions that a replica with the set `held` would need but this server has purged.
+    /// Returns `None` if there are none, or if the purged set was not read.
     pub fn has_purged_for(&self, held: &GtidSet) -> Option<GtidSet> {
         let purged = self.purged.as_ref()?;
         Some(purged.subtract(held).subtract(&purged.passed_at(held))).filter(|gone| !gone.is_empty())
     }
 
-    /// The channel of this name.
+    /// Returns the channel with this name, ignoring case.
     pub fn channel(&self, name: &str) -> Option<&Channel> {
         self.channels.iter().find(|channel| channel.name.eq_ignore_ascii_case(name))
     }
 
-    /// The channel that receives from that source; of several the one of this name.
+    /// Returns the channel that replicates from `source`. If there are several, prefers the one called
+    /// `name`.
     pub fn channel_from(&self, source: &Identity, address: &Address, name: &str) -> Option<&Channel> {
         self.channels.iter().filter(|c| c.is_from(source, address)).min_by_key(|c| c.name != name)
     }
 }
 
 impl Channel {
-    /// Whether it is connected, and applies.
+    /// Returns whether the receiver is connected and the applier is running.
     pub fn replicates(&self) -> bool {
         self.receiver == Receiver::Running && self.applier_running
     }
 
-    /// Whether it receives from that source.
+    /// Returns whether the channel replicates from `source`: by UUID if both are known, otherwise by address
+    /// or server id.
     pub fn is_from(&self, source: &Identity, address: &Address) -> bool {
         match (&self.source_uuid, &source.server_uuid) {
             (Some(seen), Some(bound)) if !seen.is_empty() => seen == bound,
@@ -123,34 +127,35 @@ impl Channel {
     }
 }
 
-/// Semi-sync switches and states, both roles. `None` where the plug-in is not loaded or the value was not read.
+/// Semi-sync settings and status for both roles. A field is `None` if the plug-in is not loaded or the value
+/// was not read.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct SemiSync {
-    /// Source side switched on.
+    /// Whether the source side is enabled.
     pub source_enabled: Option<bool>,
-    /// Source side in effect (`Rpl_semi_sync_source_status`).
+    /// Whether the source side is active (`Rpl_semi_sync_source_status`).
     pub source_status: Option<bool>,
-    /// Time after which the source gives up waiting, milliseconds.
+    /// How long the source waits for an acknowledgement before it falls back to asynchronous replication.
     pub source_timeout_ms: Option<u64>,
     /// Whether the source waits even with no replica connected.
     pub source_wait_no_replica: Option<bool>,
     /// How many acknowledgements a commit needs (MariaDB: always 1).
     pub source_wait_for: Option<u32>,
-    /// Ackers connected now.
+    /// The number of connected semi-sync replicas.
     pub source_clients: Option<u32>,
-    /// Commits that wait for an acknowledgement now.
+    /// The number of commits that are waiting for an acknowledgement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_waiting: Option<u32>,
     /// Whether the source waits for the acknowledgement before it commits in the storage engine (`AFTER_SYNC`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_after_sync: Option<bool>,
-    /// Replica side switched on.
+    /// Whether the replica side is enabled.
     pub replica_enabled: Option<bool>,
-    /// Replica side in effect.
+    /// Whether the replica side is active.
     pub replica_status: Option<bool>,
 }
 
-/// State of the thread that receives from the source.
+/// The state of a channel's receiver (IO thread).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Receiver {
@@ -167,17 +172,16 @@ pub enum Receiver {
 pub struct Channel {
     /// Channel name, `""` for the default one.
     pub name: String,
-    /// Where it receives from, as configured.
+    /// The configured address of the source.
     pub source: Address,
     /// The source's `server_uuid` as last seen by the receiver (MySQL).
     pub source_uuid: Option<String>,
     /// The source's `server_id` as last seen by the receiver.
     pub source_server_id: Option<u32>,
-    /// State of the receiver.
     pub receiver: Receiver,
     /// Number and text of the receiver's last error; `None` when it has none.
     pub receiver_error: Option<(u32, String)>,
-    /// Whether the applier runs.
+    /// Whether the applier (SQL thread) is running.
     pub applier_running: bool,
     /// Number and text of the applier's last error; `None` when it has none.
     pub applier_error: Option<(u32, String)>,
@@ -185,13 +189,15 @@ pub struct Channel {
     pub received: GtidSet,
     /// Whether the channel positions itself by GTID (`SOURCE_AUTO_POSITION`, `Using_Gtid` not `No`).
     pub by_gtid: bool,
-    /// Position read from the source: file and offset. Moves whenever anything arrives.
+    /// The source's binlog file and offset up to which the receiver has read. It advances with every event
+    /// received.
     pub read_position: (String, u64),
-    /// Position executed, in the source's terms.
+    /// The source's binlog file and offset up to which the applier has executed.
     pub executed_position: (String, u64),
-    /// Seconds behind: as the server says, or as policy has it measured; `None` where that is nothing.
+    /// Replication lag in seconds, as reported by the server or measured by the policy's lag query. `None` if
+    /// unknown.
     pub lag_s: Option<u64>,
-    /// Which of them.
+    /// How `lag_s` was measured.
     #[serde(default, skip_serializing_if = "LagBy::is_usual")]
     pub lag_by: LagBy,
     /// Configured delay, seconds.
@@ -208,12 +214,12 @@ pub struct Channel {
     pub tls: bool,
 }
 
-/// A line of `SHOW REPLICAS` / `SHOW SLAVE HOSTS`.
+/// A row of `SHOW REPLICAS` or `SHOW SLAVE HOSTS`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ListedReplica {
     /// The replica's `server_id`.
     pub server_id: u32,
-    /// `report_host`:`report_port`, where the replica set them.
+    /// `report_host`:`report_port`, if the replica sets them.
     pub address: Option<Address>,
     /// The replica's `server_uuid` (MySQL).
     pub server_uuid: Option<String>,

@@ -10,7 +10,7 @@ use super::address::Address;
 /// The server tag that holds the result of policy `server_alias_query`.
 pub const ALIAS_TAG: &str = "quorate:alias";
 
-/// The most filters in one policy key.
+/// The maximum number of filters in one policy key.
 const FILTERS_MAX: usize = 1_000;
 /// The longest filter, in bytes.
 const FILTER_MAX: usize = 1_000;
@@ -138,9 +138,9 @@ pub fn check<'a>(filters: impl ExactSizeIterator<Item = &'a Filter>) -> Result<(
         return Err(format!("has more than {FILTERS_MAX} filters"));
     }
     let mut invalid = filters.filter(|filter| matches!(filter.matcher, Matcher::Invalid));
-    invalid
-        .next()
-        .map_or(Ok(()), |filter| Err(format!("has `{}`, which is no regular expression", filter.text)))
+    invalid.next().map_or(Ok(()), |filter| {
+        Err(format!("has `{}`, which is not a valid regular expression", filter.text))
+    })
 }
 
 /// Validates filters for servers, which cannot name an alias.
@@ -148,12 +148,14 @@ pub fn check_for_servers(filters: &[Filter]) -> Result<(), String> {
     check(filters.iter())?;
     match filters.iter().find(|filter| matches!(filter.matcher, Matcher::Alias(_) | Matcher::AliasPattern(_)))
     {
-        Some(filter) => Err(format!("has `{}`, but it selects servers by address", filter.text)),
+        Some(filter) => {
+            Err(format!("has the alias filter `{}`, but this key selects servers by address", filter.text))
+        }
         None => Ok(()),
     }
 }
 
-/// Returns a valid cluster alias for a name from elsewhere: characters that an alias cannot have become `-`.
+/// Converts an external name to a valid cluster alias by replacing invalid characters with `-`.
 pub fn to_alias(name: &str) -> String {
     let allowed = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
     name.trim().chars().map(allowed).take(ALIAS_MAX).collect()

@@ -1,12 +1,14 @@
-//! What an account may do, as `SHOW GRANTS` tells it. The lines hold password hashes (MariaDB) and are not kept.
+//! Parses the output of `SHOW GRANTS`. The lines themselves are not kept, because on MariaDB they contain
+//! password hashes.
 
 use std::collections::BTreeSet;
 
-/// Privileges in force, roles that are switched on included. Names are in one spelling: `REPLICATION SLAVE ADMIN`.
+/// An account's effective privileges, including those of active roles. Names are normalized, as in
+/// `REPLICATION SLAVE ADMIN`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Grants {
     global: BTreeSet<String>,
-    /// By schema, which may be a pattern.
+    /// Privileges per schema. The schema name may be a `LIKE` pattern.
     schemas: Vec<(String, BTreeSet<String>)>,
     /// Partial revokes of global privileges (MySQL).
     revoked: Vec<(String, BTreeSet<String>)>,
@@ -15,12 +17,13 @@ pub struct Grants {
 const ALL: &str = "ALL PRIVILEGES";
 
 impl Grants {
-    /// Reads the answer, a line a grant. What is no grant of whole schemas is left out: columns, tables, routines, roles, proxies.
+    /// Parses the rows of `SHOW GRANTS`. Only global and schema-level grants are kept; grants of columns,
+    /// tables, routines, roles and proxies are ignored.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Self {
         let mut grants = Self::default();
         for line in lines {
-            let Some((gives, privileges, schema)) = read(line) else { continue };
-            match (gives, schema.as_deref()) {
+            let Some((is_grant, privileges, schema)) = read(line) else { continue };
+            match (is_grant, schema.as_deref()) {
                 (true, None) => grants.global.extend(privileges),
                 (true, Some(schema)) => grants.schemas.push((schema.to_owned(), privileges)),
                 (false, Some(schema)) => grants.revoked.push((schema.to_owned(), privileges)),
@@ -30,18 +33,18 @@ impl Grants {
         grants
     }
 
-    /// Whether it is granted server-wide.
+    /// Returns whether the privilege is granted globally.
     pub fn has(&self, privilege: &str) -> bool {
         holds(&self.global, &spelling(privilege))
     }
 
-    /// Whether it is granted on all of a schema.
+    /// Returns whether the privilege is granted on the whole schema.
     pub fn has_on(&self, schema: &str, privilege: &str) -> bool {
         let privilege = spelling(privilege);
-        let of = |list: &[(String, BTreeSet<String>)]| {
+        let listed_in = |list: &[(String, BTreeSet<String>)]| {
             list.iter().any(|(pattern, held)| is_like(schema, pattern) && holds(held, &privilege))
         };
-        of(&self.schemas) || holds(&self.global, &privilege) && !of(&self.revoked)
+        listed_in(&self.schemas) || holds(&self.global, &privilege) && !listed_in(&self.revoked)
     }
 
     /// Returns whether the account may run `SET PERSIST_ONLY` on MySQL. `SUPER` replaces neither of the two privileges. A failover
@@ -55,12 +58,13 @@ fn holds(held: &BTreeSet<String>, privilege: &str) -> bool {
     held.contains(privilege) || held.contains(ALL)
 }
 
-/// MySQL writes dynamic privileges with underscores, MariaDB its own with blanks, and one with both.
+/// Normalizes a privilege name. MySQL writes dynamic privileges with underscores, MariaDB uses spaces, and
+/// `READ_ONLY ADMIN` has both.
 fn spelling(privilege: &str) -> String {
     let upper = privilege.trim().to_ascii_uppercase().replace('_', " ");
     match upper.as_str() {
         "ALL" => ALL.to_owned(),
-        // MariaDB 10.5.2 and later show either, by version.
+        // MariaDB 10.5.2 and later show either spelling, depending on the version.
         "REPLICA MONITOR" => "SLAVE MONITOR".to_owned(),
         "REPLICATION REPLICA ADMIN" => "REPLICATION SLAVE ADMIN".to_owned(),
         "REPLICATION REPLICA" => "REPLICATION SLAVE".to_owned(),
@@ -68,29 +72,31 @@ fn spelling(privilege: &str) -> String {
     }
 }
 
-/// Whether it grants, what, and on which schema (`None`: on all).
+/// Parses one line into whether it is a `GRANT` (not a `REVOKE`), its privileges, and its schema (`None` for
+/// `*.*`).
 fn read(line: &str) -> Option<(bool, BTreeSet<String>, Option<String>)> {
-    let words = pieces(line);
-    let verb = words.first()?.bare()?;
-    let gives = match verb.to_ascii_uppercase().as_str() {
+    let tokens = pieces(line);
+    let verb = tokens.first()?.bare()?;
+    let is_grant = match verb.to_ascii_uppercase().as_str() {
         "GRANT" => true,
         "REVOKE" => false,
         _ => return None,
     };
-    let on = words.iter().position(|word| word.is("ON"))?;
-    let (schema, object) = match &words[on + 1..] {
+    let on = tokens.iter().position(|word| word.is("ON"))?;
+    let (schema, object) = match &tokens[on + 1..] {
         [schema, Piece::Mark('.'), object, ..] => (schema, object),
-        // `PROCEDURE schema.name`: nothing of a whole schema.
+        // For example `PROCEDURE schema.name`, which is not a schema-level grant.
         _ => return None,
     };
     if !object.is("*") {
         return None;
     }
     let mut privileges = BTreeSet::new();
-    for one in words[1..on].split(|word| matches!(word, Piece::Mark(','))) {
-        // `SELECT (a, b)` is of columns; its pieces are cut at the comma as well.
-        if one.iter().all(|word| word.bare().is_some()) && !one.is_empty() {
-            let names: Vec<&str> = one.iter().filter_map(Piece::bare).collect();
+    for privilege in tokens[1..on].split(|word| matches!(word, Piece::Mark(','))) {
+        // Skip column privileges such as `SELECT (a, b)`. Each of their parts contains a parenthesis or a
+        // quoted name.
+        if privilege.iter().all(|word| word.bare().is_some()) && !privilege.is_empty() {
+            let names: Vec<&str> = privilege.iter().filter_map(Piece::bare).collect();
             privileges.insert(spelling(&names.join(" ")));
         }
     }
@@ -99,7 +105,7 @@ fn read(line: &str) -> Option<(bool, BTreeSet<String>, Option<String>)> {
         Piece::Bare(name) | Piece::Quoted(name) => Some(name.clone()),
         Piece::Mark(_) => return None,
     };
-    Some((gives, privileges, schema))
+    Some((is_grant, privileges, schema))
 }
 
 #[derive(Debug, PartialEq)]
@@ -122,7 +128,8 @@ impl Piece {
     }
 }
 
-/// Words, quoted names and marks. A name may hold anything, the words of a grant too.
+/// Splits a line into words, quoted names and punctuation. A quoted name may contain anything, including
+/// keywords.
 fn pieces(line: &str) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut rest = line.chars().peekable();
@@ -157,7 +164,8 @@ fn pieces(line: &str) -> Vec<Piece> {
     pieces
 }
 
-/// A schema's name against the pattern of a grant: `%` and `_` stand for others, unless a backslash is before them.
+/// Matches a schema name against a grant's `LIKE` pattern, in which `%` and `_` are wildcards unless escaped
+/// with a backslash.
 fn is_like(name: &str, pattern: &str) -> bool {
     let mut pattern_rest = pattern.chars();
     match pattern_rest.next() {
@@ -236,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn names_may_hold_the_words_of_a_grant() {
+    fn quoted_names_may_contain_keywords() {
         let odd = Grants::parse([
             "GRANT SELECT ON ` ON *.* TO ``x``, SUPER `.* TO `a ON *.*`@`%`",
             "GRANT SUPER",
@@ -250,13 +258,12 @@ mod tests {
         assert!(odd.has_on(" ON *.* TO `x`, SUPER ", "SELECT"));
     }
 
-    /// What is written down is read again, whatever the names are made of.
     #[test]
-    fn whatever_is_granted_is_found_again() {
+    fn grants_are_parsed_with_random_schema_names() {
         let mut seed = 7_u64;
-        let mut next = |most: usize| {
+        let mut next = |limit: usize| {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (seed >> 33) as usize % most
+            (seed >> 33) as usize % limit
         };
         let letters = ['a', 'Z', '`', ' ', ',', '.', '(', ')', '\'', '"', '@', '*', 'ä', '-'];
         let privileges =

@@ -1,4 +1,4 @@
-//! Sets of transactions, in the two dialects' own terms. They are never mixed.
+//! GTID sets of MySQL and MariaDB. Sets of different flavors are never combined.
 
 pub mod history;
 pub mod mariadb;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{mariadb::MariaDbGtids, mysql::MySqlGtids};
 use super::server::Flavor;
 
-/// A set of transactions of one dialect.
+/// A set of transactions, in the GTID format of one flavor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GtidSet {
@@ -21,20 +21,18 @@ pub enum GtidSet {
     MariaDb(MariaDbGtids),
 }
 
-/// A text that is no GTID set of its dialect.
+/// The reason why a text is not a valid GTID set.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a {flavor} GTID set: {why}")]
 pub struct GtidError {
-    /// Dialect it was read as.
+    /// The flavor whose format was expected.
     pub flavor: Flavor,
     /// The offending part, cut to a readable length.
     pub text: String,
-    /// What is wrong with it.
     pub why: String,
 }
 
 impl GtidSet {
-    /// The empty set.
     pub fn empty(flavor: Flavor) -> Self {
         match flavor {
             Flavor::MySql => Self::MySql(MySqlGtids::default()),
@@ -42,7 +40,7 @@ impl GtidSet {
         }
     }
 
-    /// Reads what a server prints.
+    /// Parses a GTID set in the format that servers of `flavor` print.
     pub fn parse(flavor: Flavor, text: &str) -> Result<Self, GtidError> {
         Ok(match flavor {
             Flavor::MySql => Self::MySql(text.parse()?),
@@ -50,7 +48,6 @@ impl GtidSet {
         })
     }
 
-    /// Dialect.
     pub fn flavor(&self) -> Flavor {
         match self {
             Self::MySql(_) => Flavor::MySql,
@@ -58,7 +55,6 @@ impl GtidSet {
         }
     }
 
-    /// Whether it holds nothing.
     pub fn is_empty(&self) -> bool {
         match self {
             Self::MySql(set) => set.is_empty(),
@@ -66,7 +62,8 @@ impl GtidSet {
         }
     }
 
-    /// Whether every transaction of `other` is in `self`. Sets of different dialects contain nothing of each other.
+    /// Returns whether every transaction of `other` is in `self`. Sets of different flavors have no
+    /// transactions in common.
     pub fn contains(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => a.contains(b),
@@ -75,7 +72,7 @@ impl GtidSet {
         }
     }
 
-    /// What is in `self` and not in `other`.
+    /// Returns the transactions that are in `self` but not in `other`.
     pub fn subtract(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => Self::MySql(a.subtract(b)),
@@ -84,7 +81,7 @@ impl GtidSet {
         }
     }
 
-    /// Adds every transaction of `other`; sets of another dialect are left out.
+    /// Adds every transaction of `other`. A set of the other flavor is ignored.
     pub fn merge(&mut self, other: &Self) {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => a.merge(b),
@@ -93,7 +90,8 @@ impl GtidSet {
         }
     }
 
-    /// How many transactions of `other` are not here. MariaDB: by sequence numbers, which may have gaps.
+    /// Returns how many transactions of `other` are missing from `self`. For MariaDB this is an upper bound,
+    /// because sequence numbers may have gaps.
     pub fn lacks(&self, other: &Self) -> u64 {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => b.subtract(a).count(),
@@ -102,7 +100,7 @@ impl GtidSet {
         }
     }
 
-    /// What is in both.
+    /// Returns the transactions that are in both sets.
     pub fn meet(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => Self::MySql(a.subtract(&a.subtract(b))),
@@ -122,7 +120,8 @@ impl fmt::Display for GtidSet {
 }
 
 impl GtidSet {
-    /// The part that this server wrote as a primary: MySQL by `server_uuid`, MariaDB by `server_id`.
+    /// Returns the transactions that originated on the given server, by `server_uuid` (MySQL) or `server_id`
+    /// (MariaDB).
     pub fn written_by(&self, identity: &super::server::Identity) -> Self {
         match self {
             Self::MySql(set) => match &identity.server_uuid {
@@ -133,10 +132,13 @@ impl GtidSet {
         }
     }
 
-    /// What `source` holds of the transactions that this server wrote and `self`, its own set, lacks. It stays so: a receiver drops
-    /// what carries its own server_id, and the server counts it as passed (measured on MySQL 9.7 and MariaDB 10.11). A set
-    /// that knows nothing of its own of a domain (MariaDB) was begun anew, and says nothing about it; but where it has not come
-    /// to that number at all, it cannot hold it.
+    /// Returns the transactions that originated on this server and that `source` has, but that are missing
+    /// from `self`, the server's own set.
+    ///
+    /// Replication never restores them: a receiver discards events that carry its own `server_id`, yet
+    /// advances its position past them (measured on MySQL 9.7 and MariaDB 10.11). On MariaDB, a set without
+    /// any entry for this server in a domain may come from a restore, so the missing entry counts only if its
+    /// sequence number is beyond the server's position in that domain.
     pub fn lost_of_its_own(&self, identity: &super::server::Identity, source: &Self) -> Self {
         let missing = source.written_by(identity).subtract(self);
         match (missing, self) {
@@ -149,17 +151,18 @@ impl GtidSet {
         }
     }
 
-    /// What of this set, a server's, stands at or before a place in its history (MariaDB, where sequence numbers of a domain grow;
-    /// MySQL names all of it anyway: nothing).
-    pub fn passed_at(&self, place: &Self) -> Self {
-        match (self, place) {
-            (Self::MariaDb(set), Self::MariaDb(place)) => Self::MariaDb(set.passed_at(place)),
+    /// Returns the entries of this set that are at or before `position`. This applies to MariaDB, where
+    /// sequence numbers increase within a domain. For MySQL the result is empty, because its sets already
+    /// list every transaction.
+    pub fn passed_at(&self, position: &Self) -> Self {
+        match (self, position) {
+            (Self::MariaDb(set), Self::MariaDb(position)) => Self::MariaDb(set.passed_at(position)),
             _ => Self::empty(self.flavor()),
         }
     }
 
-    /// What remains to be compared when `other` is a server's set and `self` a position in it (MariaDB), or the set
-    /// itself (MySQL).
+    /// Returns the replication position: the newest entry of each domain on MariaDB, and the whole set on
+    /// MySQL.
     pub fn position(&self) -> Self {
         match self {
             Self::MySql(set) => Self::MySql(set.clone()),

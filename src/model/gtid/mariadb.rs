@@ -1,5 +1,6 @@
 //! MariaDB GTIDs, `domain-server-sequence`: the last sequence number per (domain, server_id), which is what
-//! `gtid_binlog_state` holds. A position (`gtid_slave_pos`, `Gtid_IO_Pos`) is the same with one server a domain.
+//! `gtid_binlog_state` holds. A position (`gtid_slave_pos`, `Gtid_IO_Pos`) has the same format, with one
+//! entry per domain.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -15,24 +16,23 @@ pub struct MariaDbGtids {
 }
 
 impl MariaDbGtids {
-    /// Whether it holds nothing.
     pub fn is_empty(&self) -> bool {
         self.last.is_empty()
     }
 
-    /// Whether, for each pair of `other`, this one has got at least as far.
+    /// Returns whether this set has reached the sequence number of every pair in `other`.
     pub fn contains(&self, other: &Self) -> bool {
         other.last.iter().all(|(pair, sequence)| self.last.get(pair).is_some_and(|mine| mine >= sequence))
     }
 
-    /// The pairs in which this one has got further than `other`, at this one's numbers.
+    /// Returns the entries in which this set is ahead of `other`, with this set's sequence numbers.
     pub fn subtract(&self, other: &Self) -> Self {
         let further =
             |(pair, sequence): &(&(u32, u32), &u64)| other.last.get(pair).is_none_or(|o| o < sequence);
         Self { last: self.last.iter().filter(further).map(|(p, s)| (*p, *s)).collect() }
     }
 
-    /// Takes the further of both, pair by pair.
+    /// Keeps the higher sequence number of each pair.
     pub fn merge(&mut self, other: &Self) {
         for (pair, sequence) in &other.last {
             let mine = self.last.entry(*pair).or_default();
@@ -40,8 +40,8 @@ impl MariaDbGtids {
         }
     }
 
-    /// How far this one is behind `other`, in sequence numbers, all pairs together: as many transactions at most, since
-    /// the numbers may have gaps.
+    /// Returns how far this set is behind `other`, summed over all pairs. Sequence numbers may have gaps, so
+    /// this is an upper bound on the number of missing transactions.
     pub fn lacks(&self, other: &Self) -> u64 {
         let behind = |(pair, theirs): (&(u32, u32), &u64)| {
             theirs.saturating_sub(self.last.get(pair).copied().unwrap_or(0))
@@ -49,27 +49,28 @@ impl MariaDbGtids {
         other.last.iter().map(behind).fold(0, u64::saturating_add)
     }
 
-    /// Pair by pair, the less far of both.
+    /// Returns the lower sequence number of each pair that is in both sets.
     pub fn meet(&self, other: &Self) -> Self {
         let less = |(pair, mine): (&(u32, u32), &u64)| Some((*pair, *mine.min(other.last.get(pair)?)));
         Self { last: self.last.iter().filter_map(less).collect() }
     }
 
-    /// The part that one server wrote.
+    /// Returns the entries that originated on one server.
     pub fn of_server(&self, server_id: u32) -> Self {
         Self { last: self.last.iter().filter(|((_, s), _)| *s == server_id).map(|(p, q)| (*p, *q)).collect() }
     }
 
-    /// The pairs that are in `other` too.
+    /// Returns the entries whose (domain, server_id) pair also occurs in `other`.
     pub fn of_pairs_in(&self, other: &Self) -> Self {
         let kept = self.last.iter().filter(|(pair, _)| other.last.contains_key(pair));
         Self { last: kept.map(|(p, s)| (*p, *s)).collect() }
     }
 
-    /// Those whose sequence numbers are above all of `place` in their domain, of domains that it knows.
-    pub fn ahead_of(&self, place: &Self) -> Self {
+    /// Returns the entries that are beyond `position` in their domain. Domains that `position` lacks are left
+    /// out.
+    pub fn ahead_of(&self, position: &Self) -> Self {
         let highest = |domain: u32| {
-            place.last.iter().filter(|((d, _), _)| *d == domain).map(|(_, sequence)| *sequence).max()
+            position.last.iter().filter(|((d, _), _)| *d == domain).map(|(_, sequence)| *sequence).max()
         };
         let ahead = |((domain, _), sequence): &(&(u32, u32), &u64)| {
             highest(*domain).is_some_and(|highest| **sequence > highest)
@@ -77,17 +78,18 @@ impl MariaDbGtids {
         Self { last: self.last.iter().filter(ahead).map(|(pair, sequence)| (*pair, *sequence)).collect() }
     }
 
-    /// Those whose sequence numbers are not above the highest of `place` in their domain.
-    pub fn passed_at(&self, place: &Self) -> Self {
+    /// Returns the entries that are at or before `position` in their domain.
+    pub fn passed_at(&self, position: &Self) -> Self {
         let highest: BTreeMap<u32, u64> =
-            place.position().last.iter().map(|((domain, _), sequence)| (*domain, *sequence)).collect();
+            position.position().last.iter().map(|((domain, _), sequence)| (*domain, *sequence)).collect();
         let passed = |((domain, _), sequence): &(&(u32, u32), &u64)| {
             highest.get(domain).is_some_and(|highest| *sequence <= highest)
         };
         Self { last: self.last.iter().filter(passed).map(|(pair, sequence)| (*pair, *sequence)).collect() }
     }
 
-    /// The highest sequence number of each domain with the server that wrote it: a position for `gtid_slave_pos`.
+    /// Returns the entry with the highest sequence number of each domain, which is the format of
+    /// `gtid_slave_pos`.
     pub fn position(&self) -> Self {
         let mut by_domain: BTreeMap<u32, (u64, u32)> = BTreeMap::new();
         for (&(domain, server), &sequence) in &self.last {
@@ -110,7 +112,7 @@ impl FromStr for MariaDbGtids {
         for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
             let parts: Vec<&str> = item.split('-').collect();
             let [domain, server, sequence] = parts[..] else {
-                return Err(fail(item, "not three numbers joined by `-`"));
+                return Err(fail(item, "expected three numbers joined by `-`"));
             };
             let small =
                 |part: &str| part.parse::<u32>().map_err(|_| fail(item, "domain or server_id too large"));
