@@ -1,4 +1,4 @@
-//! Core values as protobuf messages.
+//! Converts core values to protobuf messages.
 
 pub mod arrange;
 pub mod cluster;
@@ -14,7 +14,7 @@ use crate::{
     model::server::ServerId,
 };
 
-/// Stable name of a severity.
+/// Returns the stable name of a severity.
 pub fn severity_name(severity: Severity) -> &'static str {
     match severity {
         Severity::Critical => "critical",
@@ -23,23 +23,23 @@ pub fn severity_name(severity: Severity) -> &'static str {
     }
 }
 
-/// Addresses of servers for people; a server that is no member any more is named by its id.
+/// Maps server ids to addresses for display.
 pub struct Addresses(BTreeMap<ServerId, String>);
 
 impl Addresses {
-    /// Of one cluster's members.
+    /// Collects the addresses of a cluster's members.
     pub fn of(cluster: Option<&Cluster>) -> Self {
         let members = cluster.into_iter().flat_map(|c| c.members.values());
         Self(members.map(|m| (m.server.clone(), m.address.to_string())).collect())
     }
 
-    /// The address, else the id.
+    /// Returns the server's address, or its id if it is no longer a member.
     pub fn name(&self, server: &ServerId) -> String {
         self.0.get(server).cloned().unwrap_or_else(|| server.0.clone())
     }
 }
 
-/// Alias of a cluster by its id; empty when it has none or is gone.
+/// Returns the alias of a cluster, or an empty string if the cluster has none or no longer exists.
 pub fn alias_of(state: &State, cluster: &crate::model::server::ClusterId) -> String {
     state.clusters.get(cluster).and_then(|c| c.alias.clone()).unwrap_or_default()
 }

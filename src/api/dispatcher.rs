@@ -1,7 +1,9 @@
-//! Where every call arrives: answers it here, or passes it on to the leader; and the common path of mutations.
+//! Receives every call, and either handles it on this node or forwards it to the leader. Also holds the code
+//! that all mutations share.
 //!
-//! A call is passed on once only: the receiver answers or says that it is not the leader. While there is no leader,
-//! or it changes, the entry node tries again for a short while, as every request that it repeats is repeatable.
+//! A call is forwarded at most once: the receiving node either handles it or responds that it is not the
+//! leader. While there is no leader, or the leader changes, the first node retries for a short time, but only
+//! if the request is safe to repeat.
 
 mod request_id;
 
@@ -26,19 +28,18 @@ use crate::{
     rights::SharedRules,
 };
 
-/// How long an entry node looks for a leader before it says that there is none (a refusal takes at most 2 s, P7).
+/// How long a node waits for a leader before it reports that there is none. A refusal must take at most 2 s
+/// (P7).
 const LEADER_WAIT: Duration = Duration::from_millis(1_600);
-/// Pause between two tries.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Bound of a call whose client named none.
+/// The maximum duration of a call, and the timeout if the client set none.
 const CALL_MAX: Duration = Duration::from_secs(60);
 
-/// The backend and the rules of routing.
+/// Routes calls to the backend or to the leader.
 #[derive(Clone)]
 pub struct Dispatcher {
-    /// The node.
     pub backend: Arc<dyn Backend>,
-    /// What is applied, for those who wait for more.
+    /// The latest applied log index, for calls that wait for changes.
     pub applied: watch::Receiver<u64>,
     /// The port whose calls arrive at this dispatcher.
     pub port: Port,
@@ -46,35 +47,32 @@ pub struct Dispatcher {
     pub rules: Option<SharedRules>,
 }
 
-/// A mutation as it took effect.
+/// The result of a mutation.
 pub struct Effect {
-    /// Log index; 0 when it was only validated.
+    /// The log index, or 0 for a dry run.
     pub index: u64,
-    /// Recoveries acknowledged.
+    /// The recoveries that were acknowledged.
     pub acknowledged: Vec<u64>,
-    /// What the audit trail says about it.
+    /// The audit log entries of the mutation.
     pub texts: Vec<String>,
 }
 
 impl Effect {
-    /// As the common answer.
+    /// Converts the result to the response that most mutations share.
     pub fn changed(self) -> pb::Changed {
         pb::Changed { log_index: self.index, effects: self.texts }
     }
 }
 
-/// The fields that every mutation has.
+/// The fields that every mutation has. `common.proto` describes them.
 pub struct Mutation<'a> {
-    /// See `common.proto`.
     pub request_id: &'a str,
-    /// See `common.proto`.
     pub validate_only: bool,
-    /// See `common.proto`.
     pub by: &'a str,
 }
 
 impl Dispatcher {
-    /// Answers a unary call: `local` here, or `remote` over a channel to the leader.
+    /// Handles a unary call, with `local` on this node or with `remote` over a channel to the leader.
     pub async fn answer<I, O, L, LF, R, RF>(
         &self,
         request: Request<I>,
@@ -92,11 +90,13 @@ impl Dispatcher {
         let mut input = request.into_inner();
         input.complete(&caller)?;
         self.look(|state| caller.authorize(&mut input, state))?;
-        let bound = caller.timeout.unwrap_or(CALL_MAX).min(CALL_MAX);
+        let time_limit = caller.timeout.unwrap_or(CALL_MAX).min(CALL_MAX);
         let work = self.route(&caller, input, local, remote);
-        match timeout(bound, work).await {
-            Ok(answer) => answer,
-            Err(_) => Err(Failure::Unknown(format!("no answer within {} ms", bound.as_millis())).into()),
+        match timeout(time_limit, work).await {
+            Ok(response) => response,
+            Err(_) => {
+                Err(Failure::Unknown(format!("no response within {} ms", time_limit.as_millis())).into())
+            }
         }
     }
 
@@ -114,21 +114,21 @@ impl Dispatcher {
         R: Fn(LeaderChannel, Request<I>) -> RF,
         RF: Future<Output = Result<Response<O>, Status>>,
     {
-        let here = async |mut input: I| {
+        let handle_locally = async |mut input: I| {
             self.name_request(&mut input)?;
             local(self.clone(), input).await.map(Response::new)
         };
         if input.route() == Route::Here {
-            return here(input).await;
+            return handle_locally(input).await;
         }
-        let mut until = Instant::now() + LEADER_WAIT;
+        let mut deadline = Instant::now() + LEADER_WAIT;
         loop {
             let leader = *self.backend.leader().borrow();
             let failed = match self.backend.leader_channel() {
                 _ if leader == Some(self.backend.node_id()) => match self.backend.barrier().await {
-                    Ok(()) => match here(input.clone()).await {
+                    Ok(()) => match handle_locally(input.clone()).await {
                         Err(status) if is_not_leader(&status) => status,
-                        answer => return answer,
+                        response => return response,
                     },
                     Err(failure) => failure.into(),
                 },
@@ -136,11 +136,11 @@ impl Dispatcher {
                 None => no_leader(),
                 Some(channel) => {
                     let call = remote(channel, forwarded(input.clone(), caller));
-                    let patience = if input.repeatable() { Duration::ZERO } else { LEADER_WAIT };
-                    match self.while_leading(leader, patience, call).await {
-                        // A leader that fell silent is not waited for once there is another.
+                    let grace = if input.repeatable() { Duration::ZERO } else { LEADER_WAIT };
+                    match self.while_leading(leader, grace, call).await {
+                        // Once there is a new leader, stop waiting for the unresponsive old one.
                         None if input.repeatable() => {
-                            until = until.max(Instant::now() + LEADER_WAIT / 2);
+                            deadline = deadline.max(Instant::now() + LEADER_WAIT / 2);
                             no_leader()
                         }
                         None => return Err(lost_answer()),
@@ -148,33 +148,33 @@ impl Dispatcher {
                         Some(Err(status)) if is_transport(&status) && input.repeatable() => status,
                         Some(Err(status)) if is_transport(&status) => return Err(lost_answer()),
                         Some(Err(status)) if is_turned_away(&status) => return Err(not_a_member(&status)),
-                        Some(answer) => return answer,
+                        Some(response) => return response,
                     }
                 }
             };
-            if Instant::now() >= until {
+            if Instant::now() >= deadline {
                 return match input.route() {
-                    Route::Preferred => here(input).await,
+                    Route::Preferred => handle_locally(input).await,
                     _ => Err(self.worded(failed).await),
                 };
             }
-            self.pause(until).await;
+            self.pause(deadline).await;
         }
     }
 
-    /// From here on a change bears the id that the log remembers it by.
+    /// Replaces the request id of a mutation by the key under which the log stores its outcome.
     fn name_request<I: Input>(&self, input: &mut I) -> Result<(), Status> {
-        let Some(asked) = input.asked() else { return Ok(()) };
-        let fingerprint = request_id::fingerprint(&asked);
+        let Some(bytes) = input.asked() else { return Ok(()) };
+        let fingerprint = request_id::fingerprint(&bytes);
         let Some(id) = input.request_id_mut() else { return Ok(()) };
         let key = self.look(|state| request_id::key(state, id, &fingerprint));
         *id = key.ok_or_else(|| {
-            bad_field("request_id", "was used for another request; leave it out, or give a new one")
+            bad_field("request_id", "was already used for a different request; omit it or use a new one")
         })?;
         Ok(())
     }
 
-    /// What a client is told after the last try.
+    /// Returns the error that the client gets after the last attempt has failed with `status`.
     async fn worded(&self, status: Status) -> Status {
         let leaderless = is_transport(&status)
             || error_info(&status)
@@ -186,34 +186,35 @@ impl Dispatcher {
         if group.initialised {
             return no_leader();
         }
-        let new = "this node belongs to no group yet; `quorate nodes init ID=HOST:PORT ...` makes one";
+        let new = "this node is not in a group yet; create one with `quorate nodes init ID=HOST:PORT ...`";
         let why = group.wiped.unwrap_or_else(|| new.to_owned());
         Failure::Group { trouble: GroupTrouble::NotInitialised, why }.into()
     }
 
-    /// The answer of a call to `leader`, or nothing once somebody else has led for as long as `patience`: a leader that hands over,
-    /// or is removed, answers after that.
+    /// Returns the response to a call to `leader`, or `None` once another node has been the leader for
+    /// `grace`. The grace period is needed because a leader that hands over, or is removed, responds only
+    /// afterwards.
     async fn while_leading<T>(
         &self,
         leader: Option<u64>,
-        patience: Duration,
+        grace: Duration,
         call: impl Future<Output = T>,
     ) -> Option<T> {
-        let mut leads = self.backend.leader();
+        let mut current_leader = self.backend.leader();
         let replaced = async {
-            let gone = leads.wait_for(|now| now.is_some() && *now != leader).await.is_err();
+            let gone = current_leader.wait_for(|now| now.is_some() && *now != leader).await.is_err();
             if gone {
                 std::future::pending::<()>().await;
             }
-            sleep(patience).await;
+            sleep(grace).await;
         };
         tokio::select! {
-            answer = call => Some(answer),
+            response = call => Some(response),
             () = replaced => None,
         }
     }
 
-    /// Waits for another leader, or a moment.
+    /// Waits until the leader changes, or for one retry interval.
     async fn pause(&self, until: Instant) {
         let mut leader = self.backend.leader();
         leader.mark_unchanged();
@@ -223,17 +224,18 @@ impl Dispatcher {
         }
     }
 
-    /// Reads the state as applied here.
-    pub fn look<T>(&self, see: impl FnOnce(&State) -> T) -> T {
-        look(self.backend.as_ref(), see)
+    /// Reads the state that this node has applied.
+    pub fn look<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        look(self.backend.as_ref(), read)
     }
 
-    /// What a request id got before, if it was seen: a repetition gets the first answer, whatever stands now.
+    /// Returns the stored outcome of a request id. A repeated request gets its first response, whatever the
+    /// current state is.
     pub fn replayed(&self, request_id: &str) -> Option<Outcome> {
         self.look(|state| state.requests.get(request_id).cloned())
     }
 
-    /// Runs a mutation: `build` resolves names against the state and makes the change.
+    /// Runs a mutation. `build` resolves names against the state and creates the change.
     pub async fn mutate(
         &self,
         mutation: Mutation<'_>,
@@ -268,7 +270,7 @@ impl Dispatcher {
         }
     }
 
-    /// Applies it to a copy: the same judgement, and nothing changes.
+    /// Performs a dry run by applying the change to a copy of the state.
     fn validate(&self, change: Change, by: &str) -> Result<Effect, Status> {
         self.look(|state| {
             let mut copy = state.clone();
@@ -308,32 +310,34 @@ fn is_not_leader(status: &Status) -> bool {
     error_info(status).is_some_and(|info| info.reason == "NOT_LEADER")
 }
 
-/// The connection failed, or broke before the answer: what a node says has a reason, and no local source.
+/// Returns whether the connection failed, or broke before the response. An error from a node, in contrast,
+/// has a reason and no local source.
 fn is_transport(status: &Status) -> bool {
     let codes = [Code::Unavailable, Code::Cancelled, Code::Unknown];
     error_info(status).is_none() && (codes.contains(&status.code()) || status.source().is_some())
 }
 
-/// The leader's node port let this node's call in no more: what the API itself refuses has a reason.
+/// Returns whether the leader's node port rejected this node. A refusal by the API itself, in contrast, has a
+/// reason.
 fn is_turned_away(status: &Status) -> bool {
     let codes = [Code::FailedPrecondition, Code::PermissionDenied];
     error_info(status).is_none() && codes.contains(&status.code())
 }
 
-/// What a client of a node that was removed, wiped or replaced is told: the leader's words, and where to ask.
+/// Returns the error for a client of a node that was removed, wiped or replaced.
 fn not_a_member(status: &Status) -> Status {
-    let why = format!("the group does not let this node in: {}; ask another node", status.message());
+    let why = format!("the group has rejected this node: {}; connect to another node", status.message());
     Failure::Group { trouble: GroupTrouble::NotAMember, why }.into()
 }
 
-/// What is told of a call that may not be delivered twice, and whose answer did not come.
+/// Returns the error for a call that cannot be retried and whose response never arrived.
 fn lost_answer() -> Status {
-    let text = "the connection to the leader broke before its answer; it may have been done or not: look at \
-                `quorate nodes status` before asking again";
+    let text = "the connection to the leader broke before it responded, so the change may or may not have \
+         been made; check `quorate nodes status` before you retry";
     status(Code::DeadlineExceeded, "FATE_UNKNOWN", text, vec![], None)
 }
 
-/// A refusal where a name is not found.
+/// Converts the refusal of a name lookup to a status.
 pub fn found<T>(result: Result<T, Refusal>) -> Result<T, Status> {
     result.map_err(|refusal| refused(&refusal))
 }

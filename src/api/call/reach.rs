@@ -1,7 +1,9 @@
-//! Authorization of operators of single clusters: resolves the names in a request, then checks the clusters that they belong to.
+//! Authorizes operators whose role is limited to certain clusters: resolves the names in a request, then
+//! checks the clusters that they belong to.
 //!
-//! Each name is replaced by the id that it resolved to. The handler, here or on the leader, therefore finds the object that was
-//! authorized or none, whatever an alias or an address means by then. A text field that is not classified here is refused.
+//! Each name is replaced by the id that it resolved to. The handler, on this node or on the leader, therefore
+//! finds either the object that was authorized or nothing, even if an alias or address has been reassigned in
+//! the meantime. A request with a text field that is not classified here is refused.
 
 use prost_reflect::{DynamicMessage, Value};
 use tonic::Status;
@@ -19,9 +21,9 @@ use crate::{
 enum Content {
     Cluster,
     Server,
-    /// A server if there is one of that name, otherwise a cluster.
+    /// A server if one has that name, otherwise a cluster.
     ServerOrCluster,
-    /// Text that names neither.
+    /// Free text that names neither a server nor a cluster.
     Text,
 }
 
@@ -114,11 +116,11 @@ mod tests {
     fn every_text_field_that_an_operator_can_send_is_classified() {
         let services = proto::POOL.services().filter(|service| service.package_name() == "quorate.v1");
         let methods = services.flat_map(|service| service.methods().collect::<Vec<_>>());
-        let of_operators = methods.filter(|method| {
+        let operator_methods = methods.filter(|method| {
             let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
             Role::needed(&path) == Some(Role::Operator)
         });
-        let mut messages: Vec<_> = of_operators.map(|method| method.input()).collect();
+        let mut messages: Vec<_> = operator_methods.map(|method| method.input()).collect();
         assert!(messages.len() > 10);
         while let Some(message) = messages.pop() {
             for field in message.fields() {

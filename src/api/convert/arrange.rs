@@ -1,4 +1,4 @@
-//! Operations.
+//! Converts operations to protobuf messages.
 
 use super::{Addresses, alias_of};
 use crate::{
@@ -6,7 +6,6 @@ use crate::{
     proto::v1::{self as pb, operation as parts},
 };
 
-/// An operation for people.
 pub fn operation(state: &State, operation: &Operation) -> pb::Operation {
     let addresses = Addresses::of(state.clusters.get(&operation.cluster));
     let left = match &operation.course {
@@ -39,7 +38,7 @@ pub fn operation(state: &State, operation: &Operation) -> pb::Operation {
         started_unix_ms: operation.started_wall_ms,
         took_ms: operation.ended_ms.unwrap_or(state.log_time_ms).saturating_sub(operation.started_ms),
         owner_node: operation.owner.0,
-        // Of a plan only.
+        // Only plans have notes.
         notes: Vec::new(),
         agreed: operation
             .agreed
@@ -53,7 +52,7 @@ pub fn operation(state: &State, operation: &Operation) -> pb::Operation {
     }
 }
 
-/// The same of one that was not started.
+/// Converts an operation that has been planned but not started.
 pub fn planned(state: &State, start: &StartOperation) -> pb::Operation {
     let addresses = Addresses::of(state.clusters.get(&start.cluster));
     pb::Operation {
@@ -73,7 +72,7 @@ fn jobs(stages: &[Vec<Job>], done: usize, addresses: &Addresses) -> Vec<parts::J
 }
 
 fn one(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> parts::Job {
-    let told = parts::Job {
+    let base = parts::Job {
         stage: stage as u32 + 1,
         server: addresses.name(&job.server),
         done: stage < done,
@@ -84,24 +83,24 @@ fn one(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> parts::Jo
             let to = addresses.name(to);
             let from = from.as_ref().map(|from| addresses.name(from)).unwrap_or_default();
             let undone_by = match from.as_str() {
-                "" => "replicate from nobody again".to_owned(),
+                "detach it again" => "replicate from nobody again".to_owned(),
                 from => format!("replicate from {from} again"),
             };
-            parts::Job { text: format!("replicate from {to}"), undone_by, from, to, ..told }
+            parts::Job { text: format!("replicate from {to}"), undone_by, from, to, ..base }
         }
         Deed::Leave { from, .. } => {
             let from = addresses.name(from);
             let undone_by = format!("replicate from {from} again");
             parts::Job {
-                text: "apply all it received, and replicate from nobody".into(),
+                text: "apply its relay log, then detach it from its source".into(),
                 undone_by,
                 from,
-                ..told
+                ..base
             }
         }
-        Deed::Tend { chore, back } => {
+        Deed::Tend { chore: command, back } => {
             let undone_by = back.as_ref().map(ToString::to_string).unwrap_or_default();
-            parts::Job { text: chore.to_string(), undone_by, ..told }
+            parts::Job { text: command.to_string(), undone_by, ..base }
         }
     }
 }

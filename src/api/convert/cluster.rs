@@ -1,4 +1,4 @@
-//! Clusters and members.
+//! Converts clusters and members to protobuf messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// A switch with its story.
+/// Converts the setting for automatic recoveries, with its author and reason.
 pub fn switch(switch: &Switch) -> pb::Switch {
     pb::Switch {
         enabled: switch.enabled,
@@ -34,12 +34,12 @@ pub fn switch(switch: &Switch) -> pb::Switch {
     }
 }
 
-/// A pause with what is left of it.
+/// Converts a downtime or maintenance window, with its remaining time.
 pub fn pause(pause: &Pause, now_ms: u64) -> pb::Pause {
     pb::Pause { by: pause.by.clone(), why: pause.why.clone(), left_ms: pause.until_ms.saturating_sub(now_ms) }
 }
 
-/// A block with what is left of it.
+/// Converts a recovery cooldown, with its remaining time.
 pub fn block(state: &State, block: &Block) -> pb::Block {
     let now_ms = state.log_time_ms;
     let (lifted_by, lifted_why) = match &block.lifted {
@@ -58,14 +58,14 @@ pub fn block(state: &State, block: &Block) -> pb::Block {
     }
 }
 
-/// Blocks that stand on a cluster.
+/// Returns the active recovery cooldowns of a cluster.
 pub fn standing_blocks(state: &State, cluster: &Cluster) -> Vec<pb::Block> {
     let now = state.log_time_ms;
-    let standing = |b: &&Block| b.cluster == cluster.id && b.lifted.is_none() && b.until_ms > now;
-    state.blocks.values().filter(standing).map(|b| block(state, b)).collect()
+    let is_active = |b: &&Block| b.cluster == cluster.id && b.lifted.is_none() && b.until_ms > now;
+    state.blocks.values().filter(is_active).map(|b| block(state, b)).collect()
 }
 
-/// What stands against an automatic recovery of the primary class, besides the verdicts.
+/// Returns the suspensions and rate limits that currently prevent an automatic failover.
 pub fn against(state: &State, cluster: &Cluster) -> Vec<pb::Refusal> {
     let paused = state.automatic_pause(cluster);
     let rated = state.automatic_rate(cluster, Class::Primary);
@@ -99,7 +99,6 @@ fn durability(cluster: &Cluster, addresses: &Addresses) -> pb::Durability {
     }
 }
 
-/// A problem, for people.
 pub fn problem(cluster: &Cluster, problem: &ProblemView) -> pb::Problem {
     let addresses = Addresses::of(Some(cluster));
     pb::Problem {
@@ -116,7 +115,7 @@ pub fn problem(cluster: &Cluster, problem: &ProblemView) -> pb::Problem {
     }
 }
 
-/// One line of a list.
+/// Returns a cluster's entry in the cluster list.
 pub fn summary(state: &State, cluster: &Cluster, problems: &[ProblemView]) -> pb::ClusterSummary {
     pb::ClusterSummary {
         cluster: cluster.id.0.clone(),
@@ -133,7 +132,7 @@ pub fn summary(state: &State, cluster: &Cluster, problems: &[ProblemView]) -> pb
     }
 }
 
-/// Everything about one cluster.
+/// Returns the full description of a cluster.
 pub fn whole(
     state: &State,
     cluster: &Cluster,
@@ -165,14 +164,15 @@ pub fn whole(
     }
 }
 
-/// Members of a cluster that may not be adopted yet, in tree order and without live facts.
+/// Returns the members of a cluster that may not have been adopted yet, in tree order and without probe
+/// results.
 pub fn members_found(cluster: &Cluster) -> Vec<pb::Member> {
     let addresses = Addresses::of(Some(cluster));
     MemberView { state: None, cluster, addresses: &addresses, live: &BTreeMap::new() }.all()
 }
 
-/// Members with their depth: the primary first, each followed by those that replicate from it. Members in a ring, which
-/// hang from no root, come last.
+/// Returns the members with their depth: the primary first, and each member followed by its replicas. Members
+/// in a replication loop have no root and come last.
 fn in_tree_order(cluster: &Cluster) -> Vec<(&Member, u32)> {
     let mut roots: Vec<&Member> = cluster
         .members
@@ -223,9 +223,9 @@ impl MemberView<'_> {
             self.state.and_then(|s| s.downtimes.get(&member.server).map(|p| pause(p, s.log_time_ms)));
         let order = self.state.and_then(|s| s.order_of(&member.server));
         let tags = self.state.and_then(|s| s.tags.get(&member.server));
-        let answers = attempt.is_none_or(|(end, _)| *end == AttemptEnd::Answered);
-        let read = observed.and_then(|o| o.facts.as_ref());
-        let live = read.map(|(facts, age)| self.facts(member, facts, *age, answers));
+        let is_responding = attempt.is_none_or(|(end, _)| *end == AttemptEnd::Answered);
+        let probed = observed.and_then(|o| o.facts.as_ref());
+        let live = probed.map(|(facts, age)| self.facts(member, facts, *age, is_responding));
         pb::Member {
             status: self.status(live.as_ref()).to_owned(),
             server: member.server.0.clone(),
@@ -295,22 +295,22 @@ impl MemberView<'_> {
         member.datacenter.clone().or_else(by_policy).unwrap_or_default()
     }
 
-    fn facts(&self, member: &Member, facts: &ServerFacts, age_ms: u64, answers: bool) -> pb::Live {
+    fn facts(&self, member: &Member, facts: &ServerFacts, age_ms: u64, is_responding: bool) -> pb::Live {
         let primary = self.cluster.primary.as_ref();
         let is_primary = primary == Some(&member.server);
         let default_policy = Policy::default();
         let policy = self.state.map_or(&default_policy, |s| s.policy_of(&self.cluster.id));
         let interval =
             if is_primary { policy.primary_probe_interval_ms } else { policy.replica_probe_interval_ms };
-        let fresh = answers && age_ms <= interval.saturating_mul(3);
-        let of_primary = primary.and_then(|p| self.live.get(p)).and_then(|o| o.facts.as_ref());
-        // One that took writes and had no source has got nothing since but what it wrote itself.
+        let fresh = is_responding && age_ms <= interval.saturating_mul(3);
+        let primary_facts = primary.and_then(|p| self.live.get(p)).and_then(|o| o.facts.as_ref());
+        // A writable server without a source can only have gained its own transactions since it was read.
         let is_settled = |primary: &ServerFacts| primary.writable() && primary.channels.is_empty();
-        let ahead = match of_primary {
-            Some((of_primary, its_age_ms))
-                if !is_primary && fresh && (*its_age_ms <= age_ms || is_settled(of_primary)) =>
+        let ahead = match primary_facts {
+            Some((primary_facts, primary_age_ms))
+                if !is_primary && fresh && (*primary_age_ms <= age_ms || is_settled(primary_facts)) =>
             {
-                ahead_of(facts, of_primary)
+                ahead_of(facts, primary_facts)
             }
             _ => String::new(),
         };
@@ -318,9 +318,12 @@ impl MemberView<'_> {
     }
 }
 
-/// What a replica has executed and the primary, read no earlier, has not: just after a change of roles the new primary's
-/// last reading may lack what the old one wrote. What the primary itself wrote does not count in any case; nor does, on a server
-/// with several sources, what the others sent: nothing tells that from its own.
+/// Returns the transactions that a replica has executed and the primary lacks.
+///
+/// The primary's facts must not be older than the replica's: just after a promotion, the new primary's last
+/// probe may lack what the old primary wrote. Transactions that the primary itself wrote never count. A
+/// multi-source replica has no result, because transactions from its other sources cannot be told apart from
+/// errant ones.
 fn ahead_of(replica: &ServerFacts, primary: &ServerFacts) -> String {
     if replica.channels.len() > 1 {
         return String::new();
@@ -404,11 +407,13 @@ fn member_state(state: &MemberState) -> (pb::MemberState, String) {
         MemberState::Quarantined { errant, why } => {
             (pb::MemberState::Quarantined, quarantine_text(errant, why))
         }
-        MemberState::Replaced => (pb::MemberState::Replaced, "replaced as primary, not seen since".into()),
+        MemberState::Replaced => {
+            (pb::MemberState::Replaced, "former primary; not reachable since it was replaced".into())
+        }
     }
 }
 
-/// Stable name of a standing order's stage.
+/// Returns the stable name of a rejoin task's stage.
 pub fn stage_name(stage: &OrderStage) -> &'static str {
     match stage {
         OrderStage::Waiting => "waiting",
@@ -419,7 +424,7 @@ pub fn stage_name(stage: &OrderStage) -> &'static str {
     }
 }
 
-/// How an attempt ended, in words.
+/// Describes the result of a probe. Clients compare the text with `answered`.
 fn attempt_text(end: &AttemptEnd) -> String {
     match end {
         AttemptEnd::Answered => "answered".into(),
@@ -441,7 +446,7 @@ mod tests {
     use crate::{core::samples, model::server::Flavor};
 
     #[test]
-    fn errant_transactions_show_whoever_was_read_last() {
+    fn errant_transactions_show_regardless_of_probe_order() {
         let own = samples::set(&format!("{}:1", samples::id(2)));
         let replica = ServerFacts { executed: own.clone(), ..samples::facts(Flavor::MySql, 2) };
         for age_ms in [10, 200] {
@@ -458,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_was_read_a_moment_ago_and_refuses_now_is_not_well() {
+    fn a_refused_connection_invalidates_recent_facts() {
         let cluster = samples::cluster(Flavor::MySql, 2);
         let status = |end: AttemptEnd| {
             let facts = Some((samples::facts(Flavor::MySql, 1), 120));

@@ -1,4 +1,4 @@
-//! Who saw what, and whether it is agreed.
+//! Converts the nodes' verdicts, and whether a majority agrees on them, to protobuf messages.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// Why a verdict out of the log alone counts for nobody.
-const AGE_AT_LEADER: &str = "only the leader knows how old it is";
+/// The reason why a verdict that is known only from the log is not counted.
+const AGE_AT_LEADER: &str = "only the leader knows the verdict's age";
 
-/// A node's word.
+/// Converts one node's verdict.
 pub fn node_word(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::Witness {
-    let mut witness = pb::Witness {
+    let mut message = pb::Witness {
         node: verdict.node,
         voter,
         finding: verdict.label(),
@@ -30,18 +30,18 @@ pub fn node_word(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::W
     };
     match &verdict.finding {
         Finding::Healthy => {}
-        Finding::Blind { why } => witness.text = why.clone(),
+        Finding::Blind { why } => message.text = why.clone(),
         Finding::Failure { class, evidence, .. } => {
-            witness.class = class.name().to_owned();
-            witness.hard = evidence.hard;
-            witness.text = evidence.text.clone();
-            witness.primary = match &evidence.primary {
+            message.class = class.name().to_owned();
+            message.hard = evidence.hard;
+            message.text = evidence.text.clone();
+            message.primary = match &evidence.primary {
                 PrimarySign::Gone { how } => how.clone(),
                 PrimarySign::Silent { for_ms } => format!("silent for {for_ms} ms"),
                 PrimarySign::CannotCommit { for_ms } => format!("commits stalled for {for_ms} ms"),
             };
-            let signs = evidence.replicas.iter();
-            witness.replicas = signs
+            let replicas = evidence.replicas.iter();
+            message.replicas = replicas
                 .map(|(server, sign)| pb::ReplicaSign {
                     server: server.0.clone(),
                     address: addresses.name(server),
@@ -50,7 +50,7 @@ pub fn node_word(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::W
                 .collect();
         }
     }
-    witness
+    message
 }
 
 fn sign_name(sign: ReplicaSign) -> &'static str {
@@ -63,14 +63,14 @@ fn sign_name(sign: ReplicaSign) -> &'static str {
     }
 }
 
-/// Every node's word and whether a majority agrees on a failure of the primary.
+/// Returns every node's verdict, and whether a majority agrees that the primary has failed.
 pub fn agreement(
     state: &State,
     cluster: &Cluster,
     dated_verdicts: &[DatedVerdict],
 ) -> (Vec<pb::Witness>, pb::Agreement) {
     let addresses = Addresses::of(Some(cluster));
-    let mut words: BTreeMap<u64, pb::Witness> = BTreeMap::new();
+    let mut verdicts: BTreeMap<u64, pb::Witness> = BTreeMap::new();
     for node in state.voters.keys() {
         let silent = pb::Witness {
             node: *node,
@@ -79,25 +79,26 @@ pub fn agreement(
             not_counted: "no verdict".into(),
             ..Default::default()
         };
-        words.insert(*node, silent);
+        verdicts.insert(*node, silent);
     }
     for dated in dated_verdicts {
         let voter = state.voters.contains_key(&dated.verdict.node);
-        let word = node_word(&dated.verdict, voter, &addresses);
+        let verdict = node_word(&dated.verdict, voter, &addresses);
         let not_counted = if voter { String::new() } else { "does not vote".to_owned() };
         let age_ms = (dated.age_ms != UNKNOWN_AGE).then_some(dated.age_ms);
-        words.insert(word.node, pb::Witness { age_ms, not_counted, ..word });
+        verdicts.insert(verdict.node, pb::Witness { age_ms, not_counted, ..verdict });
     }
-    let agreement = agreement_of(state, cluster, dated_verdicts, &mut words);
-    (words.into_values().collect(), agreement)
+    let agreement = agreement_of(state, cluster, dated_verdicts, &mut verdicts);
+    (verdicts.into_values().collect(), agreement)
 }
 
-/// Why a forced failover that waives no verdict would be refused now; `None` where a majority agrees.
+/// Returns why a forced failover would be refused now unless the verdict is waived, or `None` if a majority
+/// agrees.
 pub fn no_verdict(state: &State, cluster: &Cluster, dated_verdicts: &[DatedVerdict]) -> Option<Refusal> {
     agreement::agree(&question(state, cluster)?, dated_verdicts).err()
 }
 
-/// What is asked of the nodes; `None` without a primary to be judged.
+/// Returns the question on which the nodes must agree, or `None` if the cluster has no primary.
 fn question<'a>(state: &'a State, cluster: &'a Cluster) -> Option<Question<'a>> {
     let subject = cluster.primary.as_ref()?;
     Some(state.question(&cluster.id, cluster.epoch, subject))
@@ -107,13 +108,13 @@ fn agreement_of(
     state: &State,
     cluster: &Cluster,
     dated_verdicts: &[DatedVerdict],
-    words: &mut BTreeMap<u64, pb::Witness>,
+    verdicts: &mut BTreeMap<u64, pb::Witness>,
 ) -> pb::Agreement {
     let voters = state.voters.len() as u32;
     let need = majority(state.voters.len()) as u32;
-    let none = |have, text: String| pb::Agreement { have, need, voters, text, ..Default::default() };
+    let not_agreed = |have, text: String| pb::Agreement { have, need, voters, text, ..Default::default() };
     let Some(question) = question(state, cluster) else {
-        return none(0, "the cluster has no primary to be judged".into());
+        return not_agreed(0, "the cluster has no primary".into());
     };
     match agreement::agree(&question, dated_verdicts) {
         Ok(agreed) => pb::Agreement {
@@ -132,13 +133,13 @@ fn agreement_of(
             if let Refusal::NoMajority { have: agree, missing, .. } = refusal {
                 have = agree;
                 for (node, why) in missing {
-                    if let Some(witness) = words.get_mut(&node) {
-                        let unknown = witness.not_counted.is_empty() && witness.age_ms.is_none();
-                        witness.not_counted = if unknown { AGE_AT_LEADER.to_owned() } else { why };
+                    if let Some(verdict) = verdicts.get_mut(&node) {
+                        let unknown = verdict.not_counted.is_empty() && verdict.age_ms.is_none();
+                        verdict.not_counted = if unknown { AGE_AT_LEADER.to_owned() } else { why };
                     }
                 }
             }
-            none(have, text)
+            not_agreed(have, text)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Plans.
+//! Converts failover and switchover plans to protobuf messages.
 
 use super::{
     Addresses,
@@ -14,14 +14,13 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// A plan for people.
-pub fn plan(cluster: &Cluster, of: Kind, view: &PlanView, log_index: u64) -> pb::Plan {
+pub fn plan(cluster: &Cluster, change_kind: Kind, view: &PlanView, log_index: u64) -> pb::Plan {
     let addresses = Addresses::of(Some(cluster));
     let lost = view.lost.as_ref().filter(|lost| !lost.is_empty());
     pb::Plan {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
-        kind: kind(of).into(),
+        kind: kind(change_kind).into(),
         old_primary: addresses.name(&view.old_primary),
         new_primary: view.candidate.as_ref().map(|c| addresses.name(c)).unwrap_or_default(),
         considered: view.considered.iter().map(considered).collect(),
@@ -50,51 +49,56 @@ fn steps(stages: &[(String, Vec<Step>)]) -> Vec<pb::PlannedStep> {
         .collect()
 }
 
-/// What a step does, with its parameters, for people.
+/// Describes a step and its parameters for the user.
 fn action_text(action: &Action) -> String {
     let channel_text = |channel: &str| match channel {
         "" => String::new(),
         name => format!(" of channel `{name}`"),
     };
     match action {
-        Action::StopReceiver { channel } => format!("stop the receiver{}", channel_text(channel)),
-        Action::StartReceiver { channel } => format!("start the receiver{}", channel_text(channel)),
+        Action::StopReceiver { channel } => format!("stop the IO thread{}", channel_text(channel)),
+        Action::StartReceiver { channel } => format!("start the IO thread{}", channel_text(channel)),
         Action::RestartReceiver { channel } => {
-            format!("restart the receiver as a witness{}", channel_text(channel))
+            format!(
+                "restart the IO thread{} to test whether the primary accepts replicas",
+                channel_text(channel)
+            )
         }
-        Action::ReadFacts => "read its sets and settings".into(),
-        Action::Fence => "make it refuse client writes".into(),
+        Action::ReadFacts => "read its GTID sets and settings".into(),
+        Action::Fence => "fence it so that it refuses client writes".into(),
         Action::Unfence { .. } => "accept client writes again".into(),
-        Action::Drain { until, .. } if until.is_empty() => "apply all it received".into(),
-        Action::Drain { until, .. } => format!("apply all it received, at least {until}"),
+        Action::Drain { until, .. } if until.is_empty() => "apply its relay log".into(),
+        Action::Drain { until, .. } => format!("apply its relay log, at least up to {until}"),
         Action::ApplyRelayLog { until, .. } => format!("apply {until} without delay"),
-        Action::RestoreDelay { seconds, .. } => format!("get its delay of {seconds} s back"),
+        Action::RestoreDelay { seconds, .. } => format!("restore its replication delay of {seconds} s"),
         Action::SkipPurged { source, errant, .. } => {
-            format!("skip the errant transactions {errant} of {source}, as far as they are purged there")
+            format!("skip those errant transactions of {source} ({errant}) that it has purged")
         }
-        Action::Detach { until, .. } if until.is_empty() => "forget its source".into(),
-        Action::Detach { until, .. } => format!("forget its source once {until} is applied"),
+        Action::Detach { until, .. } if until.is_empty() => "remove its replication source".into(),
+        Action::Detach { until, .. } => format!("remove its replication source once {until} is applied"),
         Action::Point { options, .. } => format!("replicate from {}", options.source),
-        Action::EnableSemiSyncSource { acks } => format!("semi-sync source on, {acks} acknowledgements"),
-        Action::DisableSemiSyncSource => "semi-sync source off".into(),
-        Action::RestoreSemiSyncSource { .. } => "semi-sync source as it was".into(),
-        Action::MakeWritable { .. } => "read_only off".into(),
+        Action::EnableSemiSyncSource { acks } => {
+            format!("enable semi-sync as source, waiting for {acks} acknowledgements")
+        }
+        Action::DisableSemiSyncSource => "disable semi-sync as source".into(),
+        Action::RestoreSemiSyncSource { .. } => "restore its previous semi-sync source settings".into(),
+        Action::MakeWritable { .. } => "set read_only=OFF".into(),
         Action::MakeReadOnly { lock_wait_s } => {
-            format!("read_only on, waiting at most {lock_wait_s} s for running statements")
+            format!("set read_only=ON, waiting at most {lock_wait_s} s for running statements")
         }
-        Action::VerifyWrite { .. } => "prove that writes work".into(),
+        Action::VerifyWrite { .. } => "verify with a test write".into(),
         Action::Mark { claim: Some(claim), .. } => {
-            format!("mark its data as that of cluster {}", claim.cluster)
+            format!("write the ownership marker of cluster {}", claim.cluster)
         }
-        Action::Mark { claim: None, .. } => "take the marks of this group off its data".into(),
+        Action::Mark { claim: None, .. } => "remove this group's ownership markers".into(),
         Action::EnableEvents { events } => format!("enable {} scheduled events", events.len()),
         Action::Tend(chore) => chore.to_string(),
         Action::ListBlockers { older_than_ms } => {
             format!("look for statements and transactions older than {older_than_ms} ms")
         }
         Action::KillWriters => {
-            "end client sessions that hold transactions open, run statements or hold tables".into()
+            "kill client sessions with open transactions, running statements or table locks".into()
         }
-        Action::KillPredecessors => "end the sessions of other nodes' executors".into(),
+        Action::KillPredecessors => "kill stale sessions of other Quorate nodes".into(),
     }
 }

@@ -1,4 +1,4 @@
-//! Records of recoveries and role changes.
+//! Converts the records of failovers and switchovers to protobuf messages.
 
 use super::{Addresses, alias_of, explain::node_word};
 use crate::{
@@ -13,7 +13,6 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// The record.
 pub fn record(state: &State, recovery: &Recovery) -> pb::RecoveryRecord {
     let cluster = state.clusters.get(&recovery.cluster);
     let addresses = Addresses::of(cluster);
@@ -71,7 +70,7 @@ pub fn record(state: &State, recovery: &Recovery) -> pb::RecoveryRecord {
     }
 }
 
-/// A failure that was only observed.
+/// Converts a failure that was recorded in observe mode.
 pub fn observation(state: &State, known: &Observation) -> pb::Observation {
     let outcome = known.outcome.as_ref();
     pb::Observation {
@@ -92,7 +91,6 @@ pub fn observation(state: &State, known: &Observation) -> pb::Observation {
     }
 }
 
-/// Kind of a role change.
 pub fn kind(kind: Kind) -> pb::Kind {
     match kind {
         Kind::Failover => pb::Kind::Failover,
@@ -130,7 +128,7 @@ fn waiver(waiver: Waiver) -> pb::Waiver {
     }
 }
 
-/// The waiver a client named; `None` for one that has no meaning here.
+/// Converts a waiver from a request. Returns `None` if it is unspecified or unknown.
 pub fn waiver_from(number: i32) -> Option<Waiver> {
     match pb::Waiver::try_from(number).ok()? {
         pb::Waiver::Unspecified => None,
@@ -142,7 +140,7 @@ pub fn waiver_from(number: i32) -> Option<Waiver> {
     }
 }
 
-/// A candidate with its reason.
+/// Converts a candidate, with the reason why it was or was not chosen.
 pub fn considered(considered: &Considered) -> pb::Considered {
     pb::Considered {
         server: considered.server.0.clone(),
@@ -177,9 +175,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn who_spoke_as_a_voter_did_so_although_he_left_since() {
+    fn evidence_shows_the_voters_at_the_time_of_the_recovery() {
         let recovery = samples::recovery(Flavor::MySql);
-        let said = |node| DatedVerdict {
+        let verdict_of = |node| DatedVerdict {
             verdict: Verdict {
                 node,
                 incarnation: "i".into(),
@@ -191,12 +189,13 @@ mod tests {
             },
             age_ms: 20,
         };
-        let evidence = vec![said(1), said(2), said(4)];
+        let evidence = vec![verdict_of(1), verdict_of(2), verdict_of(4)];
         let recovery = Recovery { voters: vec![1, 2, 3], evidence, ..recovery.clone() };
         let mut state = State::default();
-        // Node 2 was removed, and the learner of then votes now.
+        // Node 2 has since been removed, and node 4, then a learner, has become a voter.
         state.set_voters(BTreeMap::from([1, 3, 4].map(|node| (node, "i".into()))));
-        let spoke: Vec<bool> = record(&state, &recovery).evidence.iter().map(|word| word.voter).collect();
-        assert_eq!(spoke, [true, true, false]);
+        let was_voter: Vec<bool> =
+            record(&state, &recovery).evidence.iter().map(|verdict| verdict.voter).collect();
+        assert_eq!(was_voter, [true, true, false]);
     }
 }

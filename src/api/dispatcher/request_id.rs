@@ -1,19 +1,21 @@
-//! A request id names one request. Sent again, it gets the first answer if something was done, and is judged anew if it was
-//! refused: what stood in its way may be gone. Used for something else it is refused.
+//! A request id identifies one request. If the request succeeded, a repetition gets the first response. If it
+//! was refused, a repetition is evaluated again, because the obstacle may be gone. Using the id for a
+//! different request is an error.
 //!
-//! The log remembers an outcome by a text. From feature level 2 on that is `ID#FINGERPRINT.TRY`; before, nodes of the first
-//! release may have to find it again, and it is the id alone.
+//! The log stores each outcome under a key. From feature level 2, the key is `ID#FINGERPRINT.ATTEMPT`. Below
+//! that level it is the id alone, because nodes of the first release may have to look it up.
 
 use sha2::{Digest as _, Sha256};
 
 use crate::core::replicated::{Outcome, State};
 
-/// Longest id that stands there as it is: the whole may have 64 characters.
+/// The longest id that appears unhashed in a key. A key may have at most 64 characters.
 const SHOWN_MAX: usize = 40;
-/// Feature level from which on every node writes it so.
+/// The feature level from which keys include the fingerprint.
 const LEVEL: u32 = 2;
 
-/// What the log remembers this request by; `None` where its id was used for another one.
+/// Returns the key under which the log stores this request, or `None` if its id was used for a different
+/// request.
 pub fn key(state: &State, id: &str, fingerprint: &str) -> Option<String> {
     let done = |outcome: &Outcome| !matches!(outcome, Outcome::Refused(_));
     if state.feature_level < LEVEL || state.requests.get(id).is_some_and(done) {
@@ -35,17 +37,17 @@ pub fn key(state: &State, id: &str, fingerprint: &str) -> Option<String> {
     Some(format!("{prefix}{fingerprint}.{next}"))
 }
 
-/// Sixteen characters that stand for a text.
-pub fn fingerprint(of: &[u8]) -> String {
-    hex(of, 8)
+/// Returns a hash of sixteen hexadecimal digits.
+pub fn fingerprint(data: &[u8]) -> String {
+    hex(data, 8)
 }
 
 fn shown(id: &str) -> String {
     if id.len() <= SHOWN_MAX { id.to_owned() } else { hex(id.as_bytes(), SHOWN_MAX / 2) }
 }
 
-fn hex(of: &[u8], bytes: usize) -> String {
-    Sha256::digest(of).iter().take(bytes).map(|byte| format!("{byte:02x}")).collect()
+fn hex(data: &[u8], bytes: usize) -> String {
+    Sha256::digest(data).iter().take(bytes).map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]
@@ -68,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_was_done_is_found_again_and_a_refused_one_is_judged_anew() {
+    fn a_successful_request_keeps_its_key_and_a_refused_one_gets_a_new_key() {
         let key = |known: &[(&str, Outcome)]| key(&state(2, known), "a", "f1");
         assert_eq!(key(&[]).as_deref(), Some("a#f1.1"));
         assert_eq!(key(&[("a#f1.1", done())]).as_deref(), Some("a#f1.1"));
@@ -86,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_group_of_the_first_release_wrote_is_found_and_written_so() {
+    fn keys_of_the_first_release_stay_compatible() {
         assert_eq!(key(&state(1, &[]), "a", "f1").as_deref(), Some("a"));
         assert_eq!(key(&state(2, &[("a", done())]), "a", "f1").as_deref(), Some("a"));
         assert_eq!(key(&state(2, &[("a", refused())]), "a", "f1").as_deref(), Some("a#f1.1"));
