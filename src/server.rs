@@ -1,8 +1,15 @@
-//! The daemon: joins the parts and decides nothing.
+//! The daemon. It connects the other modules and leaves all decisions to `core`.
 //!
-//! `observer` sees, `reporter` carries verdicts to the leader, `leader` starts recoveries, `reconciler` keeps the records and
-//! the desired state, `driver` carries a recovery out, `fencer` fences returned primaries, `peer` answers other nodes: these are the `actors` of a node, and
-//! know the world by its `ports` only. `backend` answers the API.
+//! A node runs these tasks (see `actors`), which reach the outside world only through the traits in `ports`:
+//!
+//! - `observer` probes the servers and forms this node's verdicts.
+//! - `reporter` sends the verdicts to the leader.
+//! - `leader` starts recoveries, and `driver` executes them.
+//! - `reconciler` keeps the cluster records up to date and enforces the desired state.
+//! - `fencer` fences old primaries that come back.
+//! - `peer` handles requests from other nodes.
+//!
+//! `backend` implements the client API on top of them.
 
 pub mod actors;
 pub mod backend;
@@ -61,24 +68,26 @@ use crate::{
     wire::Secured,
 };
 
-/// Connections to the node port: three from each other node, and some for those that come and go.
+/// Connection limit of the node port: three from each other node, plus headroom for short-lived connections.
 const NODE_CONNECTIONS: usize = 512;
-/// What another node may send ahead in one stream, and in all of a connection's together: snapshots are pipelined.
+/// HTTP/2 flow-control windows of the node port, per stream and per connection. They are large because
+/// snapshots are pipelined.
 const NODE_STREAM_WINDOW: u32 = 1 << 20;
 const NODE_CONNECTION_WINDOW: u32 = 2 << 20;
-/// A connection to the node port that is silent for so long is asked whether it lives, and closed where it says nothing for as
-/// long again: a node that vanished leaves nothing behind.
+/// Keepalive interval and timeout of the node port, so that the connections of a node that has vanished are
+/// closed.
 const NODE_SILENCE: Duration = Duration::from_secs(5);
-/// Streams of one connection to the node port.
+/// Maximum number of concurrent streams per connection to the node port.
 const NODE_STREAMS: u32 = 512;
 
-/// Runs a node until it is told to stop. `observe_only`: it changes no server, whatever it is asked.
+/// Runs a node until it receives SIGTERM or SIGINT, or Raft fails. With `observe_only` the node never changes
+/// a server.
 pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
-    // First of all, because SIGHUP ends a process that has no handler for it.
-    let hangups = signal(SignalKind::hangup()).context("SIGHUP cannot be handled")?;
+    // Install the handler first, because SIGHUP terminates a process that has none.
+    let hangups = signal(SignalKind::hangup()).context("cannot install a SIGHUP handler")?;
     let options = raft_options(&config);
     let limits = limits(&config);
-    // The ports first: a taken port is said before the data directory is touched.
+    // Bind the ports first, so that a port in use is reported before the data directory is touched.
     let node_port = bind_node(&config).await?;
     let client_tls = client_tls(&config);
     let client_cert = client_tls.as_ref().map(|tls| tls.cert.clone());
@@ -89,8 +98,9 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     let replication = replication_account(&config);
     let passwords =
         renewal::Passwords { servers: account.password.clone(), replication: replication.password.clone() };
-    let outlets = Arc::new(publisher::Outlets::of(&config));
-    let actors = actors::start(ports(&config, &raft, (account, replication), outlets.clone(), observe_only));
+    let sink_endpoints = Arc::new(publisher::Outlets::of(&config));
+    let actors =
+        actors::start(ports(&config, &raft, (account, replication), sink_endpoints.clone(), observe_only));
     let backend = Arc::new(NodeBackend {
         raft: raft.clone(),
         tools: actors.tools.clone(),
@@ -102,17 +112,17 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     });
     manager::inform(&raft, &actors);
     renewal::follow(&raft, &actors, config.clone(), passwords, client_cert.clone());
-    publisher::publish(actors.tools.clone(), outlets.clone());
+    publisher::publish(actors.tools.clone(), sink_endpoints.clone());
     if observe_only {
-        tracing::warn!("started with --observe-only: this node changes no server");
+        tracing::warn!("started with --observe-only: this node will not change any server");
     }
     tokio::spawn(observing::observe(backend.clone(), observe_only));
     let (stop, stopping) = watch::channel(false);
     let peers =
         tokio::spawn(serve_peers(raft.clone(), actors.answers, backend.clone(), node_port, stopping.clone()));
     let rules = rights::SharedRules::new(rules(&config));
-    tokio::spawn(reload::on_hangup(hangups, config.clone(), outlets, rules.clone()));
-    let beside = http_port.map(|listener| {
+    tokio::spawn(reload::on_hangup(hangups, config.clone(), sink_endpoints, rules.clone()));
+    let http_service = http_port.map(|listener| {
         served_beside(web::Port {
             listener,
             tls: client_tls.clone(),
@@ -124,8 +134,16 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         })
     });
     let clients = tokio::spawn(async move {
-        api::serve_reloadable(backend, client_port, client_tls.as_ref(), limits, stopping, rules, beside)
-            .await
+        api::serve_reloadable(
+            backend,
+            client_port,
+            client_tls.as_ref(),
+            limits,
+            stopping,
+            rules,
+            http_service,
+        )
+        .await
     });
     tracing::info!(node = config.node_id, group = config.group, client = %config.listen.client, "serving");
     let why = tokio::select! {
@@ -143,12 +161,12 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     }
 }
 
-/// The world as the daemon knows it: Raft, the node port, MySQL's protocol, this machine.
+/// Builds the production ports: Raft, gRPC to the other nodes, MySQL sessions and the local machine.
 fn ports(
     config: &Config,
     raft: &Raft,
     (account, replication): (Account, Account),
-    outlets: Arc<publisher::Outlets>,
+    sink_endpoints: Arc<publisher::Outlets>,
     observe_only: bool,
 ) -> Ports {
     let executor = Executor::new(ExecutorOptions {
@@ -159,7 +177,7 @@ fn ports(
         channels: channels(config, raft),
         nodes: raft.membership().nodes.keys().copied().collect(),
     });
-    let host = Arc::new(Machine::new(executor.pulse(), outlets));
+    let host = Arc::new(Machine::new(executor.pulse(), sink_endpoints));
     Ports {
         log: Arc::new(raft.clone()),
         peers: Arc::new(GrpcPeers::new(raft.clone())),
@@ -168,14 +186,15 @@ fn ports(
     }
 }
 
-/// How replicas are encrypted: this node's file, and policy by the name of a cluster.
+/// Returns the TLS settings for replication channels, from the configuration file and the per-cluster
+/// `replication_tls` policy.
 fn channels(config: &Config, raft: &Raft) -> Channels {
     let raft = raft.clone();
     let by_policy = move |server: &ServerId| {
         raft.read(|state| {
             let cluster = state.cluster_of(server)?;
-            let wishes = &state.policy.replication_tls;
-            wishes.get(cluster.name()).or_else(|| wishes.get(&cluster.id.0)).copied()
+            let tls_by_cluster = &state.policy.replication_tls;
+            tls_by_cluster.get(cluster.name()).or_else(|| tls_by_cluster.get(&cluster.id.0)).copied()
         })
     };
     Channels {
@@ -200,16 +219,17 @@ fn raft_options(config: &Config) -> Options {
     options
 }
 
-/// Clients get at most half of the files that this process may have open, at both ports together: the servers, the other
-/// nodes and the log need theirs.
+/// Returns the client limits. The client and HTTP ports together get at most half of the process's file
+/// descriptors, because the server sessions, the other nodes and the log need the rest.
 fn limits(config: &Config) -> api::Limits {
-    let asked = config.limits.client_connections;
+    let configured = config.limits.client_connections;
     let ports = if config.listen.http.is_some() { 2 } else { 1 };
-    let connections = asked.min(files::most() / 2 / ports);
-    if connections < asked {
+    let connections = configured.min(files::most() / 2 / ports);
+    if connections < configured {
         tracing::warn!(
             connections,
-            "`limits.client_connections` is {asked}, but the system lets this process open too few files"
+            "`limits.client_connections` is {configured}, but was lowered to fit the open file limit; \
+             raise that limit (ulimit -n)"
         );
     }
     api::Limits { connections, streams: config.limits.client_streams }
@@ -241,12 +261,12 @@ async fn bind_node(config: &Config) -> anyhow::Result<TcpListener> {
     let address = &config.listen.node;
     let listener = TcpListener::bind(address.to_string())
         .await
-        .with_context(|| format!("the node port cannot be opened at {address} (key `listen.node`)"))?;
+        .with_context(|| format!("cannot open the node port at {address} (key `listen.node`)"))?;
     api::tell_where("node", &address.to_string(), &listener);
     if config.tls.node().is_none() && listener.local_addr().is_ok_and(|bound| !bound.ip().is_loopback()) {
         tracing::warn!(
-            "THE NODE PORT {address} IS OPEN TO THE NETWORK WITHOUT TLS: whoever reaches it can act as a node. \
-             Set `tls.node_ca`, `tls.node_cert` and `tls.node_key`"
+            "THE NODE PORT {address} IS OPEN TO THE NETWORK WITHOUT TLS: anyone who can reach it can \
+             act as a node. Set `tls.node_ca`, `tls.node_cert` and `tls.node_key`"
         );
     }
     Ok(listener)
@@ -259,28 +279,29 @@ fn rules(config: &Config) -> rights::Rules {
     rights::Rules { admins, operators, viewers, operators_of, users_file, proxy_header, proxies }
 }
 
-/// The HTTP port, where the file names one.
+/// Binds the HTTP port, if one is configured.
 async fn bind_http(config: &Config) -> anyhow::Result<Option<std::net::TcpListener>> {
     let Some(address) = &config.listen.http else { return Ok(None) };
     let listener = TcpListener::bind(address.to_string())
         .await
-        .with_context(|| format!("the HTTP port cannot be opened at {address} (key `listen.http`)"))?;
+        .with_context(|| format!("cannot open the HTTP port at {address} (key `listen.http`)"))?;
     api::tell_where("HTTP", &address.to_string(), &listener);
     if config.tls.client().is_none() && listener.local_addr().is_ok_and(|bound| !bound.ip().is_loopback()) {
         tracing::warn!(
-            "the HTTP port {address} is open to the network without TLS: who is on the way can read what it shows, and \
-             passwords. Set `tls.client_ca`, `tls.client_cert` and `tls.client_key`, or put a proxy with TLS before it"
+            "the HTTP port {address} is open to the network without TLS: responses and passwords can \
+             be intercepted. Set `tls.client_ca`, `tls.client_cert` and `tls.client_key`, or put a \
+             TLS proxy in front of it"
         );
     }
     Ok(Some(listener.into_std()?))
 }
 
-/// As the clients' thread takes it.
+/// Wraps the HTTP port so that it runs on the thread that serves API clients.
 fn served_beside(port: web::Port) -> api::Beside {
     Box::new(move |node, api| {
         async move {
             if let Err(error) = port.serve(node, api).await {
-                tracing::error!("the HTTP port is not served: {error:#}");
+                tracing::error!("the HTTP port has stopped serving: {error:#}");
             }
         }
         .boxed()
@@ -289,12 +310,12 @@ fn served_beside(port: web::Port) -> api::Beside {
 
 async fn serve_peers(
     raft: Raft,
-    answers: Answers,
+    handler: Answers,
     backend: Arc<NodeBackend>,
     listener: TcpListener,
     mut stop: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    let peer = PeerServer::with_interceptor(PeerApi { raft: raft.clone(), answers }, raft.gate());
+    let peer = PeerServer::with_interceptor(PeerApi { raft: raft.clone(), answers: handler }, raft.gate());
     let mut server = Server::builder()
         .http2_keepalive_interval(Some(NODE_SILENCE))
         .http2_keepalive_timeout(Some(NODE_SILENCE))
@@ -302,22 +323,22 @@ async fn serve_peers(
         .initial_stream_window_size(NODE_STREAM_WINDOW)
         .initial_connection_window_size(NODE_CONNECTION_WINDOW);
     let bounded_listener = api::BoundedListener::new(listener, "the node port", NODE_CONNECTIONS);
-    let mut all = RoutesBuilder::from(api::peer_routes(backend, raft.gate()));
-    all.add_service(raft.grpc_service()).add_service(peer);
-    let served = server.add_routes(bounded_listener.noting(all.routes()));
+    let mut routes = RoutesBuilder::from(api::peer_routes(backend, raft.gate()));
+    routes.add_service(raft.grpc_service()).add_service(peer);
+    let router = server.add_routes(bounded_listener.noting(routes.routes()));
     let stopped = async move {
         let _ = stop.wait_for(|stop| *stop).await;
     };
     match raft.server_tls() {
-        Some(shown) => {
-            served.serve_with_incoming_shutdown(Secured::new(bounded_listener, shown), stopped).await?
+        Some(tls) => {
+            router.serve_with_incoming_shutdown(Secured::new(bounded_listener, tls), stopped).await?
         }
-        None => served.serve_with_incoming_shutdown(bounded_listener, stopped).await?,
+        None => router.serve_with_incoming_shutdown(bounded_listener, stopped).await?,
     }
     Ok(())
 }
 
-/// Mirrors who leads for the API.
+/// Returns a channel with the current leader's id, for the API.
 fn follow_leader(raft: &Raft) -> watch::Receiver<Option<u64>> {
     let mut leadership = raft.leadership();
     let (tx, rx) = watch::channel(leadership.borrow().leader);
@@ -330,18 +351,22 @@ fn follow_leader(raft: &Raft) -> watch::Receiver<Option<u64>> {
     rx
 }
 
-/// A leader that stops on purpose hands over, so that nobody waits for an election.
+/// Transfers leadership to the most up-to-date voter before a clean shutdown, so that the group does not wait
+/// for an election.
 async fn hand_over(raft: &Raft) {
     if !raft.leadership().borrow().is_leader {
         return;
     }
     let status = raft.status();
-    let best =
+    let reachable_voters =
         status.peers.iter().filter(|(id, p)| p.trouble.is_none() && status.membership.voters.contains(id));
-    let Some((to, _)) = best.max_by_key(|(_, p)| p.matched) else { return };
+    let Some((to, _)) = reachable_voters.max_by_key(|(_, p)| p.matched) else { return };
     let transfer = tokio::time::timeout(Duration::from_secs(1), raft.transfer_leader(*to));
     if !matches!(transfer.await, Ok(Ok(()))) {
-        tracing::info!(to, "leadership was not handed over");
+        tracing::info!(
+            to,
+            "could not transfer leadership before shutdown; the group will elect a new leader"
+        );
     }
 }
 

@@ -1,5 +1,5 @@
-//! One node's actors, made from its ports: the only place that knows who tells whom. The daemon and the simulation both
-//! start a node with it.
+//! Creates a node's tasks from its ports and connects them to each other. The daemon and the simulation both
+//! start nodes here.
 
 use std::sync::Arc;
 
@@ -17,32 +17,32 @@ use super::{
     tools::Tools,
 };
 
-/// Sightings under way to the reporter.
+/// Capacity of the channel from the observer to the reporter.
 const SIGHTINGS: usize = 1_024;
 
-/// The actors of a node at work. They end with the tasks that [`super::ports::Host::task`] made of them.
+/// Handles to a node's running tasks. The simulation can stop the tasks through [`super::ports::Host::task`].
 #[derive(Clone)]
 pub struct Actors {
-    /// What they work with.
+    /// The context that all tasks share.
     pub tools: Tools,
-    /// Sees.
+    /// The task that probes servers and forms verdicts.
     pub observer: ObserverHandle,
-    /// Proposes and drives while this node leads.
+    /// The task that starts and executes recoveries while this node is the leader.
     pub leader: LeaderHandle,
-    /// Reads servers that nobody knows yet.
+    /// The crawler that finds servers which are not on record yet.
     pub discovery: Arc<Discovery>,
-    /// Answers other nodes.
+    /// The handler of requests from other nodes.
     pub answers: Answers,
 }
 
-/// Starts them.
+/// Starts all tasks of a node.
 pub fn start(ports: Ports) -> Actors {
     let tools = Tools::new(ports.clone());
     let discovery = Arc::new(Discovery::new(ports));
-    let (sightings, seen) = mpsc::channel(SIGHTINGS);
-    let observer = observer::observe(tools.clone(), sightings);
+    let (event_sender, event_receiver) = mpsc::channel(SIGHTINGS);
+    let observer = observer::observe(tools.clone(), event_sender);
     let leader = leader::lead(tools.clone(), observer.clone(), discovery.clone());
-    reporter::report(tools.clone(), leader.clone(), Fencer::new(tools.clone()), seen);
+    reporter::report(tools.clone(), leader.clone(), Fencer::new(tools.clone()), event_receiver);
     isolation::watch(tools.clone(), observer.clone());
     let answers = Answers { tools: tools.clone(), observer: observer.clone(), leader: leader.clone() };
     Actors { tools, observer, leader, discovery, answers }

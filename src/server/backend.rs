@@ -1,4 +1,5 @@
-//! What the API asks of the node: reads, submissions, discovery, plans, and changes of the group of nodes.
+//! The node's implementation of the API backend: reads, submissions, discovery, plans and group membership
+//! changes.
 
 mod binding;
 mod checking;
@@ -50,31 +51,29 @@ use crate::{
     },
 };
 
-/// How long a member is waited for that is read for a plan, which would be made without it.
+/// How long to wait for the members' current facts. A member that responds later is left out of the plan.
 const READ: Duration = Duration::from_secs(3);
 
-/// Bound of asking another node what it runs.
+/// Timeout for asking another node for its version.
 const HELLO: Duration = Duration::from_millis(300);
-/// Within this a leader that a majority follows confirms it, also one that was elected a moment ago.
+/// Time within which a leader with a quorum can confirm its leadership, even just after an election.
 const CONFIRMED: Duration = Duration::from_millis(700);
-/// Pause between two questions for that.
+/// Interval between two attempts to confirm the leader.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
 
-/// The node behind the API.
+/// The [`Backend`] of a real node.
 pub struct NodeBackend {
-    /// The node's own raft: membership, status, backup, and the connection to the leader.
+    /// This node's Raft instance, used for membership, status, backups and the connection to the leader.
     pub raft: Raft,
-    /// Ports and group.
+    /// The context shared by the node's tasks.
     pub tools: Tools,
-    /// What this node sees, as last published.
+    /// The observer's most recently published snapshots.
     pub views: Views,
-    /// The observer.
     pub observer: ObserverHandle,
-    /// The leader's task here.
+    /// Handle to this node's leader task.
     pub leader: LeaderHandle,
-    /// Crawls.
     pub discovery: Arc<Discovery>,
-    /// Mirrors who leads.
+    /// The current leader's id.
     pub leads: watch::Receiver<Option<u64>>,
 }
 
@@ -86,7 +85,8 @@ impl NodeBackend {
         })
     }
 
-    /// Who leads, where a majority confirms it now: a node that was cut off believes in its last leader for ever.
+    /// Returns the leader if a quorum confirms it now. Without that check, a partitioned node would report
+    /// its last leader forever.
     async fn confirmed_leader(&self) -> Option<u64> {
         let raft = &self.raft;
         if raft.membership().nodes.is_empty() {
@@ -101,10 +101,10 @@ impl NodeBackend {
         raft.leadership().borrow().leader
     }
 
-    /// What each of these nodes runs, where it says so in time.
+    /// Returns the version, feature level and state hash of each of `nodes` that responds in time.
     async fn programs(&self, nodes: impl Iterator<Item = u64>) -> BTreeMap<u64, Program> {
         let raft = &self.raft;
-        let ask = async |node: u64| {
+        let query = async |node: u64| {
             if node == raft.node_id() {
                 let version = env!("CARGO_PKG_VERSION").to_owned();
                 let state = raft.state_hash().await.map(|(index, hash)| StateHash { index, hash });
@@ -117,7 +117,7 @@ impl NodeBackend {
             let state = (!hash.is_empty()).then_some(StateHash { index, hash });
             Some((node, Program { version, feature_level, state }))
         };
-        futures::future::join_all(nodes.map(ask)).await.into_iter().flatten().collect()
+        futures::future::join_all(nodes.map(query)).await.into_iter().flatten().collect()
     }
 }
 
@@ -127,8 +127,8 @@ impl Backend for NodeBackend {
         self.raft.node_id()
     }
 
-    fn look(&self, see: &mut dyn FnMut(&State)) {
-        self.raft.read(|state| see(state));
+    fn look(&self, reader: &mut dyn FnMut(&State)) {
+        self.raft.read(|state| reader(state));
     }
 
     fn applied(&self) -> watch::Receiver<u64> {
@@ -143,7 +143,7 @@ impl Backend for NodeBackend {
         let raft = &self.raft;
         let leader = raft.leadership().borrow().leader.filter(|l| *l != raft.node_id())?;
         let (channel, stamp) = raft.peer_parts(leader).ok()?;
-        // Each call is stamped with who makes it; the leader's gate checks it.
+        // Each call carries this node's identity, which the leader's gate checks.
         let stamped = Stamped(Arc::new(move |request| stamp.clone().call(request)));
         Some(LeaderChannel::new(channel, stamped))
     }
@@ -179,13 +179,13 @@ impl Backend for NodeBackend {
     }
 
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer> {
-        let Some(shown) = self.views.of(cluster) else { return BTreeMap::new() };
+        let Some(snapshot) = self.views.of(cluster) else { return BTreeMap::new() };
         let now = self.tools.now_ms();
         let live = |o: &crate::core::analysis::observation::Observation| LiveServer {
             facts: o.facts.as_deref().cloned().zip(o.answered_ms.map(|at| now.saturating_sub(at))),
             last_attempt: o.last_attempt.clone().map(|(at, end)| (end, now.saturating_sub(at))),
         };
-        shown.seen.observations.iter().map(|(server, o)| (server.clone(), live(o))).collect()
+        snapshot.seen.observations.iter().map(|(server, o)| (server.clone(), live(o))).collect()
     }
 
     async fn trail(
@@ -222,8 +222,8 @@ impl Backend for NodeBackend {
     }
 
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
-        let said = self.observer.ask_all(&self.tools, cluster, READ).await;
-        said.into_iter().map(|(server, facts)| (server, Arc::unwrap_or_clone(facts))).collect()
+        let readings = self.observer.ask_all(&self.tools, cluster, READ).await;
+        readings.into_iter().map(|(server, facts)| (server, Arc::unwrap_or_clone(facts))).collect()
     }
 
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
@@ -249,8 +249,8 @@ impl Backend for NodeBackend {
         })
     }
 
-    async fn discover(&self, wish: DiscoverWish) -> Result<Discovered, Failure> {
-        self.discover_now(wish).await
+    async fn discover(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
+        self.discover_now(request).await
     }
 
     async fn check(
@@ -266,17 +266,18 @@ impl Backend for NodeBackend {
         self.warnings(cluster, server).await
     }
 
-    async fn plan(&self, wish: &RoleChange) -> Result<PlanView, Failure> {
-        self.plan_now(wish).await
+    async fn plan(&self, request: &RoleChange) -> Result<PlanView, Failure> {
+        self.plan_now(request).await
     }
 
-    async fn start(&self, wish: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
-        self.start_now(wish, by, request_id).await
+    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
+        self.start_now(request, by, request_id).await
     }
 
     async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure> {
         let raft = &self.raft;
-        // Before anybody else is asked: a second init is that, whoever is down.
+        // Check this before contacting other nodes, so that a second init is reported as such even if some of
+        // them are down.
         if !raft.membership().nodes.is_empty() {
             return Err(init_failure(InitError::AlreadyInitialised { node: raft.node_id() }));
         }
@@ -296,8 +297,9 @@ impl Backend for NodeBackend {
     async fn group(&self) -> GroupView {
         let raft = &self.raft;
         let me = raft.node_id();
-        let asked = raft.membership().nodes;
-        let (programs, leader) = tokio::join!(self.programs(asked.keys().copied()), self.confirmed_leader());
+        let members = raft.membership().nodes;
+        let (versions, leader) =
+            tokio::join!(self.programs(members.keys().copied()), self.confirmed_leader());
         let status = raft.status();
         let nodes = status
             .membership
@@ -315,7 +317,7 @@ impl Backend for NodeBackend {
                     voter,
                     applied,
                     incarnation: info.incarnation.clone(),
-                    program: programs.get(id).cloned(),
+                    program: versions.get(id).cloned(),
                     datacenter: info.datacenter.clone().unwrap_or_default(),
                     heard_ms: peer.answered.map(|age| age.as_millis() as u64),
                 }
@@ -362,13 +364,13 @@ fn role(id: u64, voter: bool, peer: &PeerStatus, leader: Option<u64>, me: u64) -
 }
 
 fn init_failure(error: InitError) -> Failure {
-    let trouble = match &error {
+    let kind = match &error {
         InitError::AlreadyInitialised { .. } => GroupTrouble::AlreadyInitialised,
         InitError::Unreachable { .. } => GroupTrouble::Unreachable,
         InitError::OtherNode { .. } | InitError::NotThisNode { .. } => GroupTrouble::OtherNode,
         InitError::Failed { .. } => GroupTrouble::Refused,
     };
-    Failure::Group { trouble, why: error.to_string() }
+    Failure::Group { trouble: kind, why: error.to_string() }
 }
 
 fn not_submitted(error: SubmitError) -> Failure {

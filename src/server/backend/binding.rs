@@ -1,4 +1,5 @@
-//! Which server a member is, changed by people: a rebuilt one confirmed, a cluster given up.
+//! Operator requests that change which servers the group manages: confirming a rebuilt member and forgetting
+//! a cluster.
 
 use std::time::Duration;
 
@@ -14,12 +15,13 @@ use crate::{
     server::leader::care,
 };
 
-/// Bound of reading the server that is to be confirmed.
+/// Timeout for reading the server that is being confirmed.
 const READ: Duration = Duration::from_millis(3_000);
 
 impl NodeBackend {
-    /// Binds a member to the server that answers at its address now: a rebuilt one has another `server_uuid`, and would be set
-    /// aside again at once. One that does not answer keeps the name it has.
+    /// Binds a member to the identity of the server that now responds at its address. A rebuilt server has a
+    /// new `server_uuid` and would otherwise be marked as changed again at once. An unreachable member keeps
+    /// its recorded identity.
     pub(super) async fn bind_anew(
         &self,
         cluster: &ClusterId,
@@ -34,10 +36,13 @@ impl NodeBackend {
         let read = self.tools.within(READ, self.tools.ports.servers.read(&member.address)).await;
         let facts = match read {
             Some(Ok(facts)) => facts,
-            // Confirmed unread, it would be set aside again a moment later.
+            // Without its new identity, the member would be marked as changed again right after the
+            // confirmation.
             _ if matches!(member.state, MemberState::Changed { .. }) => {
-                let why =
-                    format!("{} cannot be read now, so nothing was confirmed; try again", member.address);
+                let why = format!(
+                    "{} cannot be read right now, so it was not confirmed; try again",
+                    member.address
+                );
                 return Err(Refusal::Invalid(why).into());
             }
             _ => return Ok(()),
@@ -53,11 +58,16 @@ impl NodeBackend {
             Some(other.address.clone())
         });
         if let Some(other) = taken {
-            let why =
-                format!("{} is {}, which is a member at {other} already", member.address, facts.identity);
+            let why = format!(
+                "{} has the identity {}, which already belongs to the member at {other}",
+                member.address, facts.identity
+            );
             return Err(Refusal::Invalid(why).into());
         }
-        let why = format!("{} is {} from now on, before {}", member.address, facts.identity, member.identity);
+        let why = format!(
+            "the identity of {} is now {} (previously {})",
+            member.address, facts.identity, member.identity
+        );
         let (identity, version) = (facts.identity, facts.version.text);
         let members = vec![Member { identity, version, ..member }];
         let change = Change::UpdateMembers { cluster: cluster.clone(), generation, members, why };
@@ -67,8 +77,8 @@ impl NodeBackend {
         }
     }
 
-    /// Before a cluster is forgotten, this group's mark is taken off it: another may adopt it then. What does not answer keeps
-    /// the mark.
+    /// Removes this group's ownership marker before a cluster is forgotten, so that another group can adopt
+    /// the cluster. The marker stays if the primary is unreachable.
     pub(super) async fn take_marks_off(&self, id: &ClusterId) {
         let (primary, own) = self.tools.read(|state| {
             let cluster = state.clusters.get(id).filter(|cluster| cluster.slot.is_none());
@@ -77,7 +87,7 @@ impl NodeBackend {
         if let Some((primary, own)) = primary.zip(own)
             && let Err(why) = care::mark(&self.tools, &primary, None, vec![own]).await
         {
-            tracing::info!(cluster = %id, why, "its primary keeps this group's mark");
+            tracing::info!(cluster = %id, why, "could not remove this group's ownership marker from the primary");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What a discovery found, adopted: as a new cluster, as one that is known, or from another group of nodes.
+//! Records the result of a discovery: adopts a new cluster, extends a known one, or takes one over from
+//! another group.
 
 use std::time::Duration;
 
@@ -20,43 +21,46 @@ use crate::{
     session::{self, SessionError},
 };
 
-/// How long a take-over waits for the group's own id, milliseconds.
+/// How long a takeover waits for the group to get its id, in milliseconds.
 const NAMED_MS: u64 = 5_000;
-/// How often it tries to change the marks: a pause of this node voids a permit.
+/// Number of attempts to change the ownership markers. One can fail merely because a stall of this node
+/// invalidated its permit.
 const MARK_TRIES: usize = 3;
 
 impl NodeBackend {
-    /// Crawls and commits.
-    pub(super) async fn discover_now(&self, wish: DiscoverWish) -> Result<Discovered, Failure> {
-        let called = |state: &State| state.member_called(&wish.address).map(|(_, m)| m.address.clone());
-        let seed = self.tools.read(called).unwrap_or_else(|| wish.address.clone());
-        let found = self.discovery.crawl_for(&seed, wish.take_over).await.map_err(discover_failure)?;
+    /// Crawls the topology and commits the result.
+    pub(super) async fn discover_now(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
+        let recorded_address =
+            |state: &State| state.member_called(&request.address).map(|(_, m)| m.address.clone());
+        let seed = self.tools.read(recorded_address).unwrap_or_else(|| request.address.clone());
+        let found = self.discovery.crawl_for(&seed, request.take_over).await.map_err(discover_failure)?;
         self.check_grants(&found).await?;
-        self.commit_found(&wish, found).await
+        self.commit_found(&request, found).await
     }
 
-    /// No moment passes in which a replica could be promoted against a group that elects by itself. Where this is not committed, the
-    /// leader sees to it.
-    async fn leave_to(&self, id: &ClusterId, alliance: Option<&Alliance>, by: &str) {
+    /// Disables recoveries at once if the primary belongs to a replication group (Group Replication, Galera),
+    /// which elects its own primary. If this commit fails, the leader's reconciler disables them later.
+    async fn leave_to(&self, id: &ClusterId, group: Option<&Alliance>, by: &str) {
         let primary = self.tools.read(|state| state.clusters.get(id)?.primary_member().cloned());
-        if let Some((alliance, primary)) = alliance.zip(primary) {
-            self.switch_off(id, left_to(alliance, &primary), by).await;
+        if let Some((group, primary)) = group.zip(primary) {
+            self.switch_off(id, left_to(group, &primary), by).await;
         }
     }
 
     async fn switch_off(&self, id: &ClusterId, why: String, by: &str) {
         let change = Change::SetRecoveries { cluster: Some(id.clone()), enabled: false, why };
         if let Err(error) = self.tools.group.submit(change, by, None).await {
-            tracing::info!(cluster = %id, %error, "its recoveries are not switched off yet");
+            tracing::info!(cluster = %id, %error, "could not disable automatic recoveries for the cluster");
         }
     }
 
-    /// Changes the marks. Where that fails both groups' may stand, and each would recover the cluster: this one holds back.
+    /// Takes the cluster over by changing its ownership markers. If that fails, both groups may consider the
+    /// cluster theirs, so this group disables its own recoveries.
     async fn take_over(&self, id: &ClusterId, others: Vec<Claim>, by: &str) -> Result<(), String> {
         let Err(why) = self.change_marks(id, &others).await else { return Ok(()) };
         let why = format!(
-            "its marks still name another group ({why}): until they are changed nothing is recovered here. Mend that, then take it \
-             over again"
+            "the ownership markers still name another group ({why}), so this group will not recover \
+             the cluster. Fix the cause, then run `quorate take-over` again"
         );
         if !others.is_empty() {
             self.switch_off(id, why.clone(), by).await;
@@ -64,9 +68,9 @@ impl NodeBackend {
         Err(why)
     }
 
-    /// Puts this group's mark in the place of others'.
+    /// Replaces the other groups' ownership markers with this group's.
     async fn change_marks(&self, id: &ClusterId, others: &[Claim]) -> Result<(), String> {
-        // A group that was just made is given its id within seconds.
+        // A new group gets its id within a few seconds.
         let since_ms = self.tools.now_ms();
         while self.tools.read(|state| state.group_id.is_none()) && self.tools.now_ms() < since_ms + NAMED_MS {
             self.tools.sleep(Duration::from_millis(100)).await;
@@ -76,7 +80,7 @@ impl NodeBackend {
             (primary, care::own_claim(state, id))
         });
         let primary = primary.ok_or("the cluster has no known primary")?;
-        let own = own.ok_or("not every node of this group runs this version yet")?;
+        let own = own.ok_or("some nodes of this group still run an older version")?;
         let mut tries = 1..MARK_TRIES;
         while let Err(why) = care::mark(&self.tools, &primary, Some(own.clone()), others.to_vec()).await {
             tries.next().ok_or(why)?;
@@ -85,12 +89,13 @@ impl NodeBackend {
         Ok(())
     }
 
-    /// Adds to a known cluster those that were found and are not on record; who that is, in a sentence.
+    /// Adds discovered servers that are not on record to a known cluster. Returns a message that names them,
+    /// if there are any.
     async fn take_in(
         &self,
         id: &ClusterId,
         found: &Found,
-        wish: &DiscoverWish,
+        request: &DiscoverWish,
     ) -> Result<Option<String>, Failure> {
         let cluster = self.cluster(id)?;
         let members = self.raft.read(|state| found.new_to(state, &cluster));
@@ -98,8 +103,8 @@ impl NodeBackend {
             return Ok(None);
         }
         let names: Vec<String> = members.iter().map(|member| member.address.to_string()).collect();
-        let why = format!("new in the cluster: {}", names.join(", "));
-        if wish.dry_run {
+        let why = format!("added to the cluster: {}", names.join(", "));
+        if request.dry_run {
             return Ok(Some(format!("would be {why}")));
         }
         let change = Change::UpdateMembers {
@@ -108,15 +113,15 @@ impl NodeBackend {
             members,
             why: why.clone(),
         };
-        Ok(Some(match self.submit(change, &wish.by, None).await? {
+        Ok(Some(match self.submit(change, &request.by, None).await? {
             (_, Outcome::Refused(refusal)) => {
-                format!("{} could not be taken in now: {refusal}", names.join(", "))
+                format!("{} could not be added right now: {refusal}", names.join(", "))
             }
             _ => why,
         }))
     }
 
-    async fn commit_found(&self, wish: &DiscoverWish, found: Found) -> Result<Discovered, Failure> {
+    async fn commit_found(&self, request: &DiscoverWish, found: Found) -> Result<Discovered, Failure> {
         let known = self.raft.read(|state| {
             found.members.iter().find_map(|m| {
                 let by_address = state.member_at(&m.address).map(|(c, _)| c.id.clone());
@@ -127,77 +132,87 @@ impl NodeBackend {
             found.unread.iter().map(|(address, why)| format!("{address} could not be read: {why}")).collect();
         warnings.extend(found.remarks.iter().cloned());
         warnings.extend(
-            found.others.iter().map(|o| format!("dump client {o} is no member; listed, not managed")),
+            found
+                .others
+                .iter()
+                .map(|o| format!("binlog client {o} is not a member; it is listed but not managed")),
         );
-        if wish.take_over && wish.dry_run {
+        if request.take_over && request.dry_run {
             let others = found.claims.iter().map(|claim| format!("{} (group {})", claim.says, claim.group));
             warnings.extend(
                 others.map(|other| format!("would be taken over from another group of nodes: {other}")),
             );
         }
         if found.primary.is_none() {
-            warnings.push("no single primary was found; nothing is recovered until there is one".into());
+            warnings
+                .push("no single primary was found; the cluster cannot be recovered until it has one".into());
         }
         let adopted = known.is_none();
         let cluster = known.unwrap_or_else(|| ClusterId(format!("c-{}", short_id())));
         let mut index = 0;
-        if !wish.dry_run && adopted {
+        if !request.dry_run && adopted {
             let change = Change::AdoptCluster {
                 cluster: cluster.clone(),
-                alias: wish.alias.clone(),
+                alias: request.alias.clone(),
                 flavor: found.flavor,
                 primary: found.primary.clone(),
                 members: found.members.clone(),
                 durability: found.durability,
             };
-            let (at, outcome) = self.submit(change, &wish.by, wish.request_id.as_deref()).await?;
+            let (at, outcome) = self.submit(change, &request.by, request.request_id.as_deref()).await?;
             index = at;
             if let Outcome::Refused(refusal) = outcome {
                 return Err(refusal.into());
             }
-            self.leave_to(&cluster, found.alliance.as_ref(), &wish.by).await;
+            self.leave_to(&cluster, found.alliance.as_ref(), &request.by).await;
         } else if !adopted {
-            warnings.extend(self.take_in(&cluster, &found, wish).await?);
+            warnings.extend(self.take_in(&cluster, &found, request).await?);
             let servers =
                 self.raft.read(|s| s.clusters[&cluster].members.keys().cloned().collect::<Vec<_>>());
             self.observer.inventory(servers).await;
-            warnings.push("the cluster is known already; an inventory of its members was asked for".into());
+            warnings.push("the cluster is already known; its members are being read again".into());
         }
         let current = self.raft.read(|state| state.clusters.get(&cluster).cloned());
-        if let (Some(cluster), Some(wished), false) = (&current, &wish.alias, adopted)
-            && cluster.alias.as_ref() != Some(wished)
+        if let (Some(cluster), Some(requested_alias), false) = (&current, &request.alias, adopted)
+            && cluster.alias.as_ref() != Some(requested_alias)
         {
             let name = cluster.name();
-            warnings
-                .push(format!("it keeps the name {name}; `quorate alias {name} {wished}` gives it another"));
+            warnings.push(format!(
+                "the cluster keeps the name {name}; rename it with `quorate alias {name} {requested_alias}`"
+            ));
         }
-        if wish.take_over && !wish.dry_run {
-            // It reads the marks with its inventories only.
+        if request.take_over && !request.dry_run {
+            // The other group reads the markers only during an inventory.
             warnings.extend((!found.claims.is_empty()).then(|| {
-                "the group that had it gives way when it sees the mark, a minute from now at the latest as a rule \
-                 (`inventory_interval_ms`): until then two groups would recover this cluster, so stop its nodes if they run"
+                "the previous group stops managing this cluster when it reads the new ownership \
+                 marker, usually within a minute (`inventory_interval_ms`). Until then both groups \
+                 could fail it over, so stop the previous group's nodes if they are running"
                     .to_owned()
             }));
             let has_other_owner = !found.claims.is_empty();
-            match self.take_over(&cluster, found.claims, &wish.by).await {
+            match self.take_over(&cluster, found.claims, &request.by).await {
                 Err(why) if has_other_owner => {
                     let name = current.as_ref().map_or(cluster.0.as_str(), |current| current.name());
                     return Err(Failure::Incomplete(format!(
-                        "cluster {name} is on record with automatic recoveries off, but it was not taken over: {why}"
+                        "cluster {name} was recorded with automatic recoveries off, but it was not \
+                         taken over: {why}"
                     )));
                 }
                 outcome => warnings.extend(outcome.err()),
             }
-            let off = |s: &State| {
+            let name_if_disabled = |s: &State| {
                 s.clusters.get(&cluster).filter(|c| !c.recoveries.enabled).map(|c| c.name().to_owned())
             };
-            warnings.extend(self.tools.read(off).map(|name| {
-                format!("automatic recoveries are off: `quorate recoveries-enabled on --cluster {name}`")
+            warnings.extend(self.tools.read(name_if_disabled).map(|name| {
+                format!(
+                    "automatic recoveries are off; enable them with `quorate recoveries-enabled on \
+                     --cluster {name}`"
+                )
             }));
         }
         let (alias, primary, members) = match current {
             Some(c) => (c.alias.clone(), c.primary.clone(), c.members.values().cloned().collect()),
-            None => (wish.alias.clone(), found.primary, found.members),
+            None => (request.alias.clone(), found.primary, found.members),
         };
         Ok(Discovered { cluster, alias, adopted, primary, members, warnings, index })
     }

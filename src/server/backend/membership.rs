@@ -1,4 +1,4 @@
-//! Changes of the group of nodes, and their entries in the audit trail.
+//! Changes of the group's membership, and their entries in the audit log.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ impl NodeBackend {
         };
         if timeout(FEATURE_LEVEL_TIMEOUT, raised).await.is_err() {
             tracing::warn!(
-                "the new group has not agreed on a feature level yet; check that all of its nodes run"
+                "the new group has not agreed on a feature level yet; check that all of its nodes \
+                 are running"
             );
         }
     }
@@ -44,8 +45,8 @@ impl NodeBackend {
         self.audit_group_change(format!("requested to {action}"), by).await;
         let outcome = self.apply_group_change(change).await;
         match &outcome {
-            Ok(result) => tracing::info!(by, result, "the group of nodes was changed"),
-            // The entry node sends the request to the next leader.
+            Ok(result) => tracing::info!(by, result, "group membership changed"),
+            // The node that the client contacted retries the request with the next leader.
             Err(Failure::NotLeader { .. } | Failure::NoQuorum) => {}
             Err(why) => {
                 self.audit_group_change(format!("the request to {action} did not succeed: {why}"), by).await
@@ -55,10 +56,10 @@ impl NodeBackend {
     }
 
     async fn audit_group_change(&self, text: String, by: &str) {
-        tracing::info!(by, "group of nodes: {text}");
+        tracing::info!(by, "group membership: {text}");
         let note = Change::Note { kind: EventKind::Group, cluster: None, server: None, text };
         if !matches!(timeout(AUDIT_TIMEOUT, self.tools.group.submit(note, by, None)).await, Ok(Ok(_))) {
-            tracing::warn!(by, "a change of the group of nodes could not be recorded in the audit trail");
+            tracing::warn!(by, "could not record a group membership change in the audit log");
         }
     }
 
@@ -73,21 +74,22 @@ impl NodeBackend {
                 let info = identify(id, &address).await?;
                 raft.add_learner(id, info).await.map_err(change_failure)?;
                 Ok(format!(
-                    "node {id} at {address} follows as a learner; `quorate nodes make-voter {id}` lets it vote"
+                    "node {id} at {address} was added as a learner; make it a voter with `quorate \
+                     nodes make-voter {id}`"
                 ))
             }
             GroupChange::MakeVoter { id } => {
                 raft.make_voter(id).await.map_err(change_failure)?;
-                Ok(format!("node {id} votes"))
+                Ok(format!("node {id} is now a voter"))
             }
             GroupChange::Remove { id } => {
                 raft.remove(id).await.map_err(change_failure)?;
-                Ok(format!("node {id} is no member any more; its id is never used again"))
+                Ok(format!("node {id} was removed; its id cannot be used again"))
             }
             GroupChange::Replace { old, id, address } => {
                 let info = identify(id, &address).await?;
                 raft.replace(old, id, info).await.map_err(change_failure)?;
-                Ok(format!("node {id} at {address} votes in the place of node {old}"))
+                Ok(format!("node {id} at {address} replaced node {old} as a voter"))
             }
             GroupChange::TransferLeader { to } => {
                 let voters = raft.membership().voters;
@@ -97,7 +99,7 @@ impl NodeBackend {
                     why: "there is no other voter".into(),
                 })?;
                 raft.transfer_leader(target).await.map_err(change_failure)?;
-                Ok(format!("node {target} leads"))
+                Ok(format!("node {target} is now the leader"))
             }
         }
     }
