@@ -1,4 +1,5 @@
-//! From one server to its whole topology: up to its sources, down to its replicas, any depth.
+//! Discovers a whole replication topology from one server, by following its sources and replicas to any
+//! depth.
 
 mod found;
 mod history;
@@ -28,161 +29,160 @@ pub use found::member_of;
 pub use history::add_inherited_gtids;
 pub use name::as_others_dial;
 
-/// Servers one discovery reads at most.
+/// Maximum number of servers that one discovery reads.
 const SERVERS_MAX: usize = 1_000;
 
-/// Within this, sessions of this group's own nodes are gone from a server that it forgot.
+/// Time within which this group's own sessions disappear from a server that the group has forgotten.
 const SESSIONS_END: Duration = Duration::from_secs(1);
 
-/// How servers are read for discovery.
+/// The topology crawler.
 pub struct Discovery {
     ports: Ports,
 }
 
-/// What was found.
+/// The result of a discovery.
 #[derive(Debug, Clone)]
 pub struct Found {
-    /// Dialect.
     pub flavor: Flavor,
-    /// Members with their edges.
+    /// The members, each with its source.
     pub members: Vec<Member>,
     /// The only member without a source, or the writable side of a master-master pair.
     pub primary: Option<ServerId>,
-    /// The group of servers that the primary belongs to, where that elects by itself.
+    /// The replication group (Group Replication, Galera) that the primary belongs to.
     pub alliance: Option<Alliance>,
-    /// How safe an acknowledged write is, as the primary and its replicas were read; asynchronous without a primary.
+    /// The semi-sync protection observed on the primary and its replicas. Asynchronous if there is no
+    /// primary.
     pub durability: Durability,
-    /// What could not be read, with why.
+    /// The servers that could not be read, each with the reason.
     pub unread: Vec<(Address, String)>,
-    /// Dump clients that are no members.
+    /// Binlog dump clients that are not members.
     pub others: Vec<String>,
-    /// What a person should know besides, in sentences.
+    /// Additional notes for the operator.
     pub remarks: Vec<String>,
-    /// Marks of other groups of nodes on the servers: these are in their care.
+    /// Ownership markers of other Quorate groups that manage these servers.
     pub claims: Vec<Claim>,
 }
 
-/// Why servers that were read make no cluster for this group.
+/// A reason why this group cannot adopt the discovered servers as a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// A source on the way up cannot be read: what is above it is not known.
+    /// A source cannot be read, so the topology above it is unknown.
     #[error(
-        "{replica} replicates from {source_address}, which cannot be read ({why}): without it neither the primary nor the \
-         other replicas are known. Mend that, or end the replication on {replica}, then discover again"
+        "{replica} replicates from {source_address}, which cannot be read ({why}), so the primary \
+         and the other replicas are unknown. Fix that, or remove the replication channel on \
+         {replica}, then discover again"
     )]
     SourceUnread {
-        /// Who replicates.
         replica: Address,
-        /// From whom.
         source_address: Address,
-        /// Why it cannot be read.
+        /// The reason why the source cannot be read.
         why: String,
     },
-    /// An address that means another machine to each node.
+    /// The address is a loopback address, which refers to a different machine on each node.
     #[error(
-        "{0} is another machine for each node: name the server as all nodes reach it (its own `report_host` is not \
-         set to such a name either)"
+        "{0} is a loopback address and refers to a different machine on each node, and the server's \
+         `report_host` offers no alternative. Use an address that all nodes can reach"
     )]
     Loopback(Address),
-    /// Another group of nodes has it in its care.
+    /// The servers carry another group's ownership marker.
     #[error(
-        "{address} is in the care of another group of nodes: {says} (group {group}, cluster {cluster}). Two groups that \
-         fail the same servers over end with two primaries, so it is not adopted. Ask that group; where it is gone, or this \
-         is a copy of its data: `quorate take-over {address}`"
+        "{address} is managed by another Quorate group: {says} (group {group}, cluster {cluster}). \
+         It was not adopted, because two groups that fail over the same servers cause a split brain. \
+         If that group no longer exists, or this server is a copy of its data, run `quorate take-over \
+         {address}`"
     )]
     Claimed {
-        /// Where it was seen.
+        /// The server on which the marker was found.
         address: Address,
-        /// What people call the group and its cluster.
+        /// The human-readable names of the group and its cluster.
         says: String,
-        /// Id of the group.
+        /// The other group's id.
         group: String,
-        /// Id of the cluster there.
+        /// The cluster's id in the other group.
         cluster: ClusterId,
     },
-    /// Another group of nodes, which leaves no marks, holds sessions there.
+    /// Another group, from the first release, which writes no ownership markers, has sessions on the servers.
     #[error(
-        "{address} is in the care of another group of nodes, of the first release: {says}. Two groups that fail the same servers \
-         over end with two primaries, so it is not adopted. `quorate forget` it there, or end those nodes, then discover again"
+        "{address} is managed by another Quorate group that runs the first release: {says}. It was \
+         not adopted, because two groups that fail over the same servers cause a split brain. Run \
+         `quorate forget` in that group or stop its nodes, then discover again"
     )]
     Watched {
-        /// Where they were seen.
+        /// The server on which the sessions were found.
         address: Address,
-        /// From where.
+        /// A description of where the sessions come from.
         says: String,
     },
-    /// It stands alone.
+    /// The server has neither a source nor replicas.
     #[error(
-        "{0} replicates from nobody and nobody replicates from it: there is no topology to adopt. Point a replica at it (with report_host and report_port set), then discover again"
+        "{0} has no source and no replicas, so there is no topology to adopt. Point a replica at it \
+         (with report_host and report_port set), then discover again"
     )]
     Alone(Address),
 }
 
-/// Why nothing was adopted.
+/// A reason why a discovery failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DiscoverError {
     /// The seed cannot be read.
     #[error("{address} cannot be read")]
     Seed {
-        /// Which.
         address: Address,
-        /// Why, with the grant or setting to mend.
+        /// The cause, including the grant or setting to fix.
         #[source]
         why: ReadError,
     },
-    /// What hangs together there is no cluster for this group.
+    /// The servers were read, but cannot be adopted as a cluster.
     #[error(transparent)]
     Alone(#[from] Unfit),
     /// Two servers with one identity.
     #[error(
-        "{what} is used by both {first} and {second}: no two servers of a topology may share it. Give one of them another, then discover again"
+        "{what} is used by both {first} and {second}, but must be unique within a topology. Change \
+         it on one of them, then discover again"
     )]
     Duplicate {
         /// `server_id 7` or `server_uuid ...`.
         what: String,
-        /// One.
         first: Address,
-        /// The other.
         second: Address,
     },
-    /// They replicate in a circle.
+    /// The servers form a replication loop.
     #[error(
-        "the servers replicate in a circle ({circle}). A circle is managed only if it has two servers, of which exactly one is \
-         writable. Make all servers but the primary read-only, or end the replication into the primary, then discover again"
+        "the servers form a replication loop ({circle}). A loop is supported only between two \
+         servers, of which exactly one is writable. Make all servers except the primary read-only, or \
+         remove the primary's replication channel, then discover again"
     )]
     Loop {
-        /// One of them.
+        /// One server of the loop.
         first: Address,
-        /// All of them, each a replica of the next.
+        /// All servers of the loop, each a replica of the next.
         circle: String,
     },
-    /// Two dialects in one topology.
-    #[error("{0} and {1} are of different flavours; a topology of both is not managed")]
+    /// The topology has both MySQL and MariaDB servers.
+    #[error("{0} and {1} are of different flavors; a topology that mixes MySQL and MariaDB is not supported")]
     Mixed(Address, Address),
-    /// Too large.
-    #[error("more than {SERVERS_MAX} servers hang together; that is more than one discovery takes")]
+    #[error("the topology has more than {SERVERS_MAX} servers, which is the limit for one discovery")]
     TooLarge,
 }
 
 /// A server that was read.
 pub(crate) type Read = (Address, ServerFacts);
 
-/// How the crawl comes to a server.
+/// The way in which the crawl reached a server.
 #[derive(Clone)]
 enum Via {
-    /// By name, or as somebody's source.
+    /// The server is the seed, or the source of another server.
     Above {
-        /// Who replicates from it.
+        /// The server that replicates from it; `None` for the seed.
         replica: Option<Address>,
     },
-    /// As a replica that this server lists.
+    /// The server is listed as a replica by the server at index `lister` of the readings.
     Below { lister: usize, listed: ListedReplica },
-    /// As a member of the same group of servers.
+    /// The server is in the same replication group (Group Replication, Galera) as another server.
     Beside,
 }
 
 impl Discovery {
-    /// Reads through these ports.
     pub fn new(ports: Ports) -> Self {
         Self { ports }
     }
@@ -192,12 +192,12 @@ impl Discovery {
         self.ports.servers.read(address).await
     }
 
-    /// Crawls from a seed. What is in another group's care is refused.
+    /// Crawls the topology from `seed`. Fails if another group manages the servers.
     pub async fn crawl(&self, seed: &Address) -> Result<Found, DiscoverError> {
         self.crawl_for(seed, false).await
     }
 
-    /// The same; with `take_over` another group's care is no obstacle.
+    /// Crawls the topology from `seed`. With `take_over`, servers that another group manages are accepted.
     pub async fn crawl_for(&self, seed: &Address, take_over: bool) -> Result<Found, DiscoverError> {
         let facts = self.read(seed).await;
         let facts = facts.map_err(|why| DiscoverError::Seed { address: seed.clone(), why })?;
@@ -215,8 +215,8 @@ impl Discovery {
                     }
                 },
             };
-            let elsewhere = self.ports.log.read(|state| known_as(state, &address, &facts));
-            crawl.take(address, via, facts, elsewhere)?;
+            let known_cluster = self.ports.log.read(|state| known_as(state, &address, &facts));
+            crawl.take(address, via, facts, known_cluster)?;
         }
         let group = self.ports.log.read(|state| state.group_id.clone()).unwrap_or_default();
         let Crawl { read, unread, remarks, home, .. } = crawl;
@@ -236,7 +236,8 @@ impl Discovery {
         Ok(Found { remarks, claims: claims.into_iter().map(|(_, claim)| claim).collect(), ..found })
     }
 
-    /// Where another group holds sessions. Those of this one end a moment after it has forgotten a server.
+    /// Returns a server on which another group has sessions. Reads it again after a delay, because this
+    /// group's own sessions linger briefly after it has forgotten a server.
     async fn watched(&self, claims: &[(Address, Claim)]) -> Option<(Address, String)> {
         let (address, _) = claims.iter().find(|(_, claim)| !claim.is_mark())?;
         self.ports.host.sleep(SESSIONS_END).await;
@@ -244,12 +245,12 @@ impl Discovery {
         Some((address.clone(), still.says))
     }
 
-    /// The seed under a name that means the same to every node.
+    /// Returns an address of the seed that refers to the same server on every node.
     async fn seed(&self, seed: &Address, facts: &ServerFacts) -> Result<Address, DiscoverError> {
         let nodes = self.ports.log.membership().nodes;
-        let at_home =
+        let is_local =
             |address: &str| address.parse::<Address>().is_ok_and(|address| name::is_loopback(&address));
-        if !name::is_loopback(seed) || nodes.values().all(|node| at_home(&node.node_addr)) {
+        if !name::is_loopback(seed) || nodes.values().all(|node| is_local(&node.node_addr)) {
             return Ok(seed.clone());
         }
         let reported = facts.reports_as.clone().filter(|address| !name::is_loopback(address));
@@ -261,13 +262,13 @@ impl Discovery {
     }
 }
 
-/// The cluster that a server belongs to already.
+/// Returns the cluster that a server already belongs to.
 fn known_as(state: &State, address: &Address, facts: &ServerFacts) -> Option<ClusterId> {
     let by_uuid = || state.cluster_of(&ServerId(facts.identity.server_uuid.clone()?));
     state.member_at(address).map(|(cluster, _)| cluster).or_else(by_uuid).map(|cluster| cluster.id.clone())
 }
 
-/// Marks of other groups than this one, each once, with where they were seen.
+/// Returns the distinct ownership markers of other groups, each with the first server on which it was found.
 fn claims(group: &str, read: &[Read]) -> Vec<(Address, Claim)> {
     let mut seen: Vec<(Address, Claim)> = Vec::new();
     for (address, facts) in read {
@@ -280,15 +281,16 @@ fn claims(group: &str, read: &[Read]) -> Vec<(Address, Claim)> {
     seen
 }
 
-/// One discovery under way.
+/// The state of a running discovery.
 struct Crawl {
     queue: VecDeque<(Address, Via)>,
-    /// Asked already, or in the queue: a server may list any number.
+    /// Addresses that were read or are queued. A server may list any number of replicas, so this set is
+    /// bounded.
     named: BTreeSet<Address>,
     read: Vec<Read>,
     unread: Vec<(Address, String)>,
     remarks: Vec<String>,
-    /// The cluster of the seed, where it is a member already.
+    /// The seed's cluster, if the seed is already a member.
     home: Option<ClusterId>,
 }
 
@@ -309,7 +311,7 @@ impl Crawl {
             self.read.iter().any(|(at, facts)| at == replica && found::has_leftover_channel(facts))
         };
         match via {
-            // Of a cluster that is known already, no new one is made.
+            // An unreadable source is fatal only when a new cluster would be created.
             Via::Above { replica: Some(replica) } if self.home.is_none() && !is_left_over(replica) => {
                 Err(Unfit::SourceUnread { replica: replica.clone(), source_address: address, why }.into())
             }
@@ -320,23 +322,27 @@ impl Crawl {
         }
     }
 
-    /// Takes in a server that was read, and puts whoever hangs together with it into the queue. `elsewhere`: the cluster that it
-    /// belongs to already.
+    /// Records a server that was read, and queues its source, replicas and replication group peers.
+    /// `known_cluster` is the cluster that the server already belongs to.
     fn take(
         &mut self,
         address: Address,
         via: Via,
         facts: ServerFacts,
-        elsewhere: Option<ClusterId>,
+        known_cluster: Option<ClusterId>,
     ) -> Result<(), DiscoverError> {
         if found::same_server(&self.read, &address, &facts)? {
             return Ok(());
         }
-        let home = match &via {
+        let channel = match &via {
             Via::Below { lister, listed } => {
                 if !is_listed(listed, &facts) {
-                    let why = format!("a replica that reports itself so has server_id {}", listed.server_id);
-                    self.unread.push((address, format!("{why}; {} answers there", facts.identity)));
+                    let why =
+                        format!("the replica that reports this address has server_id {}", listed.server_id);
+                    self.unread.push((
+                        address,
+                        format!("{why}, but the server at the address is {}", facts.identity),
+                    ));
                     return Ok(());
                 }
                 let (at, source) = &self.read[*lister];
@@ -344,32 +350,35 @@ impl Crawl {
             }
             _ => None,
         };
-        let home = home.or_else(|| home_channel(&facts)).cloned();
-        if let Some(cluster) = elsewhere.filter(|c| Some(c) != self.home.as_ref() && facts.channels.len() > 1)
+        let channel = channel.or_else(|| home_channel(&facts)).cloned();
+        if let Some(cluster) =
+            known_cluster.filter(|c| Some(c) != self.home.as_ref() && facts.channels.len() > 1)
         {
             self.remarks
-                .push(format!("{address} has several sources, and belongs to cluster {cluster} by another"));
+                .push(format!("{address} has several sources and already belongs to cluster {cluster}"));
             return Ok(());
         }
-        for foreign in facts.channels.iter().filter(|c| home.as_ref().is_some_and(|home| home.name != c.name))
+        for foreign in
+            facts.channels.iter().filter(|c| channel.as_ref().is_some_and(|channel| channel.name != c.name))
         {
             self.remarks.push(format!(
-                "{address} replicates from {} too (channel `{}`): that one is no member, and is left alone",
+                "{address} also replicates from {} (channel `{}`); that source is not a member and \
+                 is not managed",
                 foreign.source, foreign.name
             ));
         }
-        if let Some(home) = &home {
+        if let Some(channel) = &channel {
             let above = Via::Above { replica: Some(address.clone()) };
-            self.queue_up(as_others_dial(&home.source, &address), above)?;
+            self.queue_up(as_others_dial(&channel.source, &address), above)?;
         }
-        for ally in facts.alliance.iter().flat_map(|alliance| &alliance.members) {
-            self.queue_up(as_others_dial(ally, &address), Via::Beside)?;
+        for peer in facts.alliance.iter().flat_map(|alliance| &alliance.members) {
+            self.queue_up(as_others_dial(peer, &address), Via::Beside)?;
         }
         let lister = self.read.len();
         for listed in facts.replicas.iter().flatten() {
-            let Some(told) = &listed.address else { continue };
+            let Some(reported) = &listed.address else { continue };
             let below = Via::Below { lister, listed: listed.clone() };
-            self.queue_up(as_others_dial(told, &address), below)?;
+            self.queue_up(as_others_dial(reported, &address), below)?;
         }
         self.read.push((address, facts));
         Ok(())
@@ -386,13 +395,15 @@ impl Crawl {
     }
 }
 
-/// Whether who answers is the replica that a source lists: one that reports itself as `localhost` may be anywhere.
+/// Returns whether `facts` come from the replica that a source lists. A replica that reports itself as
+/// `localhost` could be on any machine.
 pub fn is_listed(listed: &ListedReplica, facts: &ServerFacts) -> bool {
     let uuid = listed.server_uuid.as_ref().zip(facts.identity.server_uuid.as_ref());
     uuid.map_or(listed.server_id == facts.identity.server_id, |(listed, own)| listed == own)
 }
 
-/// By which of its channels a server with several sources belongs to a topology that nothing else ties it to.
+/// Returns the channel to follow on a multi-source replica when nothing else ties it to a topology: the
+/// default channel, or else the first.
 fn home_channel(facts: &ServerFacts) -> Option<&Channel> {
     facts.channels.iter().min_by_key(|channel| !channel.name.is_empty())
 }

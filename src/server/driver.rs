@@ -1,4 +1,4 @@
-//! Carries out what `core::operation` decides, and makes the permits for it (P1). Decides nothing.
+//! Executes the steps that `core::operation` decides on, and issues their permits (P1).
 
 mod isolated;
 mod promotion;

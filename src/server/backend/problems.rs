@@ -1,4 +1,4 @@
-//! What is wrong with a cluster: as this node sees it, and as the other nodes say that they see it.
+//! A cluster's problems, as seen by this node and as reported by the other nodes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,32 +31,32 @@ use crate::{
     },
 };
 
-/// Bound of asking the other nodes what they see.
+/// Timeout for querying another node.
 const OTHERS: Duration = Duration::from_millis(300);
-/// Who was silent for so long is not asked.
+/// A node that has not responded for this long is not queried.
 const SILENT: Duration = Duration::from_secs(2);
 
 impl NodeBackend {
-    /// What this node sees. Servers were looked at a moment ago; what that means is judged now, for whoever asks.
+    /// Returns the problems that this node sees. They are computed on demand from the latest probe results.
     pub(super) fn problems_here(&self, id: &ClusterId) -> Vec<ProblemView> {
-        let shown = self.views.of(id).unwrap_or_default();
+        let snapshot = self.views.of(id).unwrap_or_default();
         let me = self.raft.node_id();
         self.raft.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
-            let nobody = nobody(state, cluster, &shown.seen);
+            let nobody = nobody(state, cluster, &snapshot.seen);
             let view = View {
                 cluster,
-                observations: &shown.seen.observations,
+                observations: &snapshot.seen.observations,
                 policy: state.policy_of(id),
                 downtimes: &state.downtimes,
                 orders: &state.orders,
-                now_ms: shown.seen.now_ms,
+                now_ms: snapshot.seen.now_ms,
                 urgent_round_done_ms: None,
-                recoveries_running: cluster.slot.is_some() || shown.seen.settles,
-                moving: &shown.seen.moving,
+                recoveries_running: cluster.slot.is_some() || snapshot.seen.settles,
+                moving: &snapshot.seen.moving,
             };
             let of_members = members::problems(&view, nobody.as_ref());
-            shown
+            snapshot
                 .problems
                 .iter()
                 .chain(&of_members)
@@ -65,7 +65,8 @@ impl NodeBackend {
         })
     }
 
-    /// What each other node sees, of one cluster or of all; who does not say so in time is left out.
+    /// Returns the problems that each other node sees in one cluster or in all. Nodes that do not respond in
+    /// time are left out.
     pub(super) async fn problems_there(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
         self.ask_the_others(|mut client| {
             let request = pb::ListProblemsRequest { cluster: cluster.to_owned(), stale: true };
@@ -74,7 +75,8 @@ impl NodeBackend {
         .await
     }
 
-    /// The members of a cluster as each other node sees them; who does not say so in time is left out.
+    /// Returns a cluster's members as each other node sees them. Nodes that do not respond in time are left
+    /// out.
     pub(super) async fn members_there(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
         self.ask_the_others(|mut client| {
             let request = pb::GetClusterRequest { cluster: cluster.0.clone(), stale: true };
@@ -85,7 +87,7 @@ impl NodeBackend {
 
     async fn ask_the_others<T>(
         &self,
-        question: impl Fn(TopologyClient<PeerChannel>) -> BoxFuture<'static, Option<T>> + Sync,
+        request: impl Fn(TopologyClient<PeerChannel>) -> BoxFuture<'static, Option<T>> + Sync,
     ) -> BTreeMap<u64, T> {
         let raft = &self.raft;
         let status = raft.status();
@@ -93,12 +95,12 @@ impl NodeBackend {
             status.peers.get(node).and_then(|peer| peer.answered).is_some_and(|age| age > SILENT)
         };
         let others = status.membership.nodes.keys().filter(|node| **node != raft.node_id() && !silent(node));
-        let ask = async |node: u64| {
+        let query = async |node: u64| {
             let client = TopologyClient::new(raft.peer_channel(node).ok()?);
             let client = client.max_decoding_message_size(crate::api::ANSWER_BYTES_MAX);
-            Some((node, tokio::time::timeout(OTHERS, question(client)).await.ok()??))
+            Some((node, tokio::time::timeout(OTHERS, request(client)).await.ok()??))
         };
-        futures::future::join_all(others.copied().map(ask)).await.into_iter().flatten().collect()
+        futures::future::join_all(others.copied().map(query)).await.into_iter().flatten().collect()
     }
 }
 
@@ -122,28 +124,30 @@ fn seen_by(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
     }
 }
 
-/// Why nobody could be promoted if the primary died now. That some transactions would be lost is another matter, and on a busy
-/// primary always so.
-fn nobody(state: &State, cluster: &Cluster, seen: &Seen) -> Option<Refusal> {
+/// Returns the reason why no replica could be promoted if the primary died now. A refusal because of lost
+/// transactions is ignored, since on a busy primary some are always in flight.
+fn nobody(state: &State, cluster: &Cluster, snapshot: &Seen) -> Option<Refusal> {
     let primary = cluster.primary.as_ref()?;
-    if seen.now_ms.saturating_sub(seen.shape_since_ms) < SETTLED_MS || seen.observations.is_empty() {
+    if snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) < SETTLED_MS
+        || snapshot.observations.is_empty()
+    {
         return None;
     }
-    let mut sets = seen.sets.clone();
-    for (server, observation) in seen.observations.iter().filter(|(server, _)| *server != primary) {
-        let answers = matches!(observation.last_attempt, None | Some((_, AttemptEnd::Answered)));
-        if let (true, Some(facts)) = (answers, &observation.facts) {
-            sets.facts.insert(server.clone(), ServerFacts::clone(facts));
+    let mut inputs = snapshot.sets.clone();
+    for (server, observation) in snapshot.observations.iter().filter(|(server, _)| *server != primary) {
+        let responds = matches!(observation.last_attempt, None | Some((_, AttemptEnd::Answered)));
+        if let (true, Some(facts)) = (responds, &observation.facts) {
+            inputs.facts.insert(server.clone(), ServerFacts::clone(facts));
         }
     }
-    let wish = preview::Previewed {
+    let request = preview::Previewed {
         kind: Kind::Failover,
         to: None,
         waived: vec![],
         kill_writers: false,
-        revoked: revoked::of(cluster, |server| !sets.facts.contains_key(server)),
+        revoked: revoked::of(cluster, |server| !inputs.facts.contains_key(server)),
         semi_sync: start::semi_sync(cluster),
     };
-    let refusal = preview::decide(state, cluster, &wish, &sets).err()?;
+    let refusal = preview::decide(state, cluster, &request, &inputs).err()?;
     matches!(refusal, Refusal::NoSafeCandidate { .. } | Refusal::TooFewAckers { .. }).then_some(refusal)
 }

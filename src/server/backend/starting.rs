@@ -1,4 +1,4 @@
-//! Recoveries that a person asks for.
+//! Starts the failovers and switchovers that an operator requests.
 
 use tokio::sync::oneshot;
 
@@ -19,36 +19,36 @@ use crate::{
     },
 };
 
-/// How often it is planned anew while replicas are being recorded elsewhere.
+/// Maximum number of plans made for one request while the cluster's recorded topology keeps changing.
 const PLANS_MAX: u32 = 5;
 
 impl NodeBackend {
-    /// Plans it and starts it; once more where the cluster's shape was recorded anew in between, which the next plan knows of.
-    /// (Another primary is another matter: who asked saw the old one.)
+    /// Plans and starts a role change, and plans again if the recorded topology changed in between. A change
+    /// of the primary is not retried, because the operator's request was about the old one.
     pub(super) async fn start_now(
         &self,
-        wish: &RoleChange,
+        request: &RoleChange,
         by: &str,
         request_id: Option<&str>,
     ) -> Result<u64, Failure> {
-        let epoch = self.run_pre_hooks(wish).await?;
+        let epoch = self.run_pre_hooks(request).await?;
         for _ in 1..PLANS_MAX {
-            match self.start_once(wish, epoch, by, request_id).await {
+            match self.start_once(request, epoch, by, request_id).await {
                 Err(Failure::Refused(Refusal::Outdated { what, .. })) if what == GENERATION => {}
                 result => return result,
             }
         }
-        self.start_once(wish, epoch, by, request_id).await
+        self.start_once(request, epoch, by, request_id).await
     }
 
     /// Runs the pre-hooks of a change that is possible now. Returns the primary epoch that they ran for, if there are any.
-    async fn run_pre_hooks(&self, wish: &RoleChange) -> Result<Option<u64>, Failure> {
-        if self.raft.read(|state| selected(state, &wish.cluster, wish.kind.into()).is_empty()) {
+    async fn run_pre_hooks(&self, request: &RoleChange) -> Result<Option<u64>, Failure> {
+        if self.raft.read(|state| selected(state, &request.cluster, request.kind.into()).is_empty()) {
             return Ok(None);
         }
         let mut plans = 1;
         loop {
-            let (start, candidate) = self.plan_start(wish).await?;
+            let (start, candidate) = self.plan_start(request).await?;
             let epoch = start.epoch;
             let change = Change::StartRecovery(Box::new(StartRecovery { to: candidate, ..start }));
             match pre_hooks::before(&self.tools, self.tools.leads().term, &change).await {
@@ -60,24 +60,24 @@ impl NodeBackend {
     }
 
     /// Returns the proposal that starts the change, and the planned candidate.
-    async fn plan_start(&self, wish: &RoleChange) -> Result<(StartRecovery, Option<ServerId>), Failure> {
-        let plan = self.plan_now(wish).await?;
+    async fn plan_start(&self, request: &RoleChange) -> Result<(StartRecovery, Option<ServerId>), Failure> {
+        let plan = self.plan_now(request).await?;
         if let Some(refusal) = plan.refused_by.into_iter().next() {
             return Err(refusal.into());
         }
-        let cluster = self.cluster(&wish.cluster)?;
-        let evidence = match wish.kind {
+        let cluster = self.cluster(&request.cluster)?;
+        let evidence = match request.kind {
             Kind::Switchover => Vec::new(),
-            _ => self.leader.evidence(&wish.cluster).await,
+            _ => self.leader.evidence(&request.cluster).await,
         };
-        let mut waived = wish.waived.clone();
+        let mut waived = request.waived.clone();
         if self.raft.read(|state| state.feature_level) < DESIRED_STATE_LEVEL {
             // Nodes of the previous release could not read it.
             waived.retain(|waiver| *waiver != Waiver::PreparedXa);
         }
         let start = StartRecovery {
-            kind: wish.kind,
-            cluster: wish.cluster.clone(),
+            kind: request.kind,
+            cluster: request.cluster.clone(),
             class: Class::Primary,
             code: None,
             epoch: cluster.epoch,
@@ -87,25 +87,25 @@ impl NodeBackend {
             evidence,
             semi_sync: start::semi_sync(&cluster),
             waived,
-            to: wish.to.clone(),
-            kill_writers: wish.kill_writers,
+            to: request.to.clone(),
+            kill_writers: request.kill_writers,
         };
         Ok((start, plan.candidate))
     }
 
     async fn start_once(
         &self,
-        wish: &RoleChange,
+        request: &RoleChange,
         epoch: Option<u64>,
         by: &str,
         request_id: Option<&str>,
     ) -> Result<u64, Failure> {
-        let (start, _) = self.plan_start(wish).await?;
+        let (start, _) = self.plan_start(request).await?;
         if let Some(then) = epoch.filter(|epoch| *epoch != start.epoch) {
             // The primary was replaced while the hooks ran, and the operator did not ask to replace the new one.
             return Err(Refusal::Outdated { what: "primary epoch".into(), then, now: start.epoch }.into());
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let message = Message::Operator {
             start: Box::new(start),
             by: by.to_owned(),
@@ -113,11 +113,13 @@ impl NodeBackend {
             reply,
         };
         self.leader.tell(message).await;
-        match answer.await {
+        match response.await {
             Ok(Ok(id)) => Ok(id),
             Ok(Err(StartError::Refused(refusal))) => Err(refusal.into()),
             Ok(Err(StartError::NotCommitted(error))) => Err(not_submitted(error.into())),
-            Err(_) => Err(Failure::Unknown("this node stopped leading while it was committed".into())),
+            Err(_) => Err(Failure::Unknown(
+                "this node lost leadership while the request was being committed".into(),
+            )),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a crawl has read -> members, edges, primary. Pure.
+//! Turns the readings of a crawl into members, replication edges and a primary. Does no I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,8 @@ use crate::{
     },
 };
 
-/// Whether this server was read before under another address; an error when two servers share an identity.
+/// Returns whether this server was already read under another address. Fails if two servers share an identity
+/// or differ in flavor.
 pub(super) fn same_server(
     read: &[Read],
     address: &Address,
@@ -60,23 +61,24 @@ pub(super) fn found(
     let by_address: BTreeMap<Address, ServerId> =
         members.iter().map(|m| (m.address.clone(), m.server.clone())).collect();
     for (i, (address, facts)) in read.iter().enumerate() {
-        let one = |is: &dyn Fn(&ServerFacts) -> bool| {
+        let find_member = |is: &dyn Fn(&ServerFacts) -> bool| {
             read.iter().position(|(_, f)| is(f)).map(|at| members[at].server.clone())
         };
-        let surely = |c: &Channel| {
-            let by_uuid = || one(&|f| c.source_uuid.is_some() && f.identity.server_uuid == c.source_uuid);
+        let by_address_or_uuid = |c: &Channel| {
+            let by_uuid =
+                || find_member(&|f| c.source_uuid.is_some() && f.identity.server_uuid == c.source_uuid);
             by_address.get(&as_others_dial(&c.source, address)).cloned().or_else(by_uuid)
         };
-        // A number says little: the source of another topology may have the same.
-        let by_number = |c: &Channel| {
+        // A `server_id` is weak evidence: a source in another topology may have the same one.
+        let by_server_id = |c: &Channel| {
             let id = c.source_server_id.filter(|id| *id != 0 && c.source_uuid.is_none())?;
-            one(&|f| f.identity.server_id == id)
+            find_member(&|f| f.identity.server_id == id)
         };
-        // Of several sources, one that belongs to this topology.
+        // If there are several sources, pick one that belongs to this topology.
         let edge = |source: &dyn Fn(&Channel) -> Option<ServerId>| {
             facts.channels.iter().find_map(|c| Some((source(c)?, c.name.clone())))
         };
-        if let Some((source, channel)) = edge(&surely).or_else(|| edge(&by_number)) {
+        if let Some((source, channel)) = edge(&by_address_or_uuid).or_else(|| edge(&by_server_id)) {
             (members[i].source, members[i].channel) = (Some(source), channel);
         }
     }
@@ -115,31 +117,32 @@ pub(super) fn found(
 }
 
 impl Found {
-    /// Those that a cluster on record lacks, each below a source that it has or gains: no member lists a binlog server, its replicas,
-    /// or a replica without `report_host`.
+    /// Returns the discovered members that `cluster` lacks and whose source is recorded or also new. Binlog
+    /// servers, their replicas and replicas without `report_host` are added this way, because no member lists
+    /// them.
     pub fn new_to(&self, state: &State, cluster: &Cluster) -> Vec<Member> {
         let on_record = |member: &Member| {
-            let is_it = |known: &&Member| {
+            let is_same = |known: &&Member| {
                 known.address == member.address || known.identity.server_id == member.identity.server_id
             };
-            cluster.members.values().find(is_it)
+            cluster.members.values().find(is_same)
         };
         let is_new = |member: &&Member| {
             on_record(member).is_none()
                 && state.member_at(&member.address).is_none()
                 && state.cluster_of(&member.server).is_none()
         };
-        let mut names: BTreeMap<&ServerId, &ServerId> = self
+        let mut recorded_ids: BTreeMap<&ServerId, &ServerId> = self
             .members
             .iter()
             .filter_map(|member| Some((&member.server, &on_record(member)?.server)))
             .collect();
         let mut new = Vec::new();
         while let Some((member, source)) = self.members.iter().filter(is_new).find_map(|member| {
-            let source = *names.get(member.source.as_ref()?)?;
-            (!names.contains_key(&member.server)).then_some((member, source))
+            let source = *recorded_ids.get(member.source.as_ref()?)?;
+            (!recorded_ids.contains_key(&member.server)).then_some((member, source))
         }) {
-            names.insert(&member.server, &member.server);
+            recorded_ids.insert(&member.server, &member.server);
             let datacenter = state.datacenter_of(&member.address);
             new.push(Member { source: Some(source.clone()), datacenter, ..member.clone() });
         }
@@ -159,8 +162,8 @@ fn is_only_channel_stopped(facts: &ServerFacts) -> bool {
     matches!(&facts.channels[..], [channel] if channel.receiver == Receiver::Stopped)
 }
 
-/// Returns the index of the only writable server, if it has a channel and is the primary nevertheless. That is so for one side of a
-/// master-master pair, and for a server whose channel is left over.
+/// Returns the index of the only writable server, if it is the primary although it has a replication channel.
+/// That is the case for one side of a master-master pair, and for a server with a leftover channel.
 fn primary_with_a_channel(members: &[Member], read: &[Read]) -> Option<usize> {
     let writable: Vec<usize> = (0..read.len()).filter(|at| read[*at].1.writable()).collect();
     let [at] = writable[..] else { return None };
@@ -173,7 +176,8 @@ fn primary_with_a_channel(members: &[Member], read: &[Read]) -> Option<usize> {
         return (facts.channels.len() == 1).then_some(at);
     }
     let has_replicas = members.iter().any(|member| member.source.as_ref() == Some(&writer.server));
-    // A source that holds more is the primary, read-only for now, and the writable server is a stopped replica.
+    // If the source has more transactions, it is a temporarily read-only primary and the writable server is a
+    // stopped replica.
     let is_behind = source.is_some_and(|source| {
         let more = read[source].1.executed.subtract(&facts.executed);
         !more.subtract(&more.written_by(&facts.identity)).is_empty()
@@ -192,13 +196,13 @@ fn adopt_as_primary(member: &mut Member, facts: &ServerFacts) -> Vec<String> {
     }
     (member.source, member.channels) = (None, 0);
     vec![format!(
-        "{address} is the primary, but still has a stopped replication channel from {source}, which would start again with the \
-         server. Remove it there with RESET REPLICA ALL"
+        "{address} is the primary, but still has a stopped replication channel from {source}, which \
+         would start when the server restarts. Remove it with RESET REPLICA ALL"
     )]
 }
 
-/// The only server without a source. Of a group of servers that replicates by itself, the member that others follow, else the
-/// one that takes writes.
+/// Returns the only server without a source. In a replication group (Group Replication, Galera), returns the
+/// member that has replicas, or else the writable one.
 fn primary(members: &[Member], read: &[Read]) -> Option<ServerId> {
     let roots: Vec<(&Member, &ServerFacts)> = members
         .iter()
@@ -212,25 +216,25 @@ fn primary(members: &[Member], read: &[Read]) -> Option<ServerId> {
     if roots.iter().any(|(_, facts)| facts.alliance.is_none()) {
         return None;
     }
-    let followed = |(root, _): &&(&Member, &ServerFacts)| {
+    let has_replicas = |(root, _): &&(&Member, &ServerFacts)| {
         members.iter().any(|m| m.source.as_ref() == Some(&root.server))
     };
-    let first = roots.iter().find(followed).or_else(|| roots.iter().find(|(_, facts)| facts.writable()));
+    let first = roots.iter().find(has_replicas).or_else(|| roots.iter().find(|(_, facts)| facts.writable()));
     first.map(id)
 }
 
-/// Dump clients that are no members. A member's dump client may come under another name than the one it reports, which is
-/// what the server resolves its address to: strangers are looked for only where more ask than members replicate from it.
+/// Returns the binlog dump clients that are not members. A member's connection may appear under a different
+/// host name than the one the member reports, so a server's clients are examined only if they outnumber its
+/// replicas.
 fn others(members: &[Member], read: &[Read]) -> Vec<String> {
     let hosts: BTreeSet<&str> = members.iter().map(|m| m.address.host.as_str()).collect();
-    let strangers = members.iter().zip(read).flat_map(|(member, (_, facts))| {
+    let foreign = members.iter().zip(read).flat_map(|(member, (_, facts))| {
         let clients = facts.dump_clients.as_deref().unwrap_or_default();
-        let followers = members.iter().filter(|m| m.source.as_ref() == Some(&member.server)).count();
-        let looked_at = if clients.len() > followers { clients } else { &[] };
-        looked_at.iter().filter(|client| !hosts.contains(client.host.as_str()))
+        let replica_count = members.iter().filter(|m| m.source.as_ref() == Some(&member.server)).count();
+        let examined = if clients.len() > replica_count { clients } else { &[] };
+        examined.iter().filter(|client| !hosts.contains(client.host.as_str()))
     });
-    let named: BTreeSet<String> =
-        strangers.map(|client| format!("{}@{}", client.user, client.host)).collect();
+    let named: BTreeSet<String> = foreign.map(|client| format!("{}@{}", client.user, client.host)).collect();
     named.into_iter().collect()
 }
 
@@ -265,7 +269,7 @@ mod tests {
         model::facts::DumpClient,
     };
 
-    /// A primary and two replicas; `semi_sync` says whether acknowledged writes are held to P6.
+    /// Returns readings of a primary and two replicas, with or without semi-sync replication.
     fn topology(semi_sync: bool) -> Vec<(Address, ServerFacts)> {
         let mut read: Vec<_> =
             [1, 3, 2].map(|n| (samples::address(n), samples::facts(Flavor::MySql, n))).into();
@@ -339,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dump_client_is_a_stranger_only_where_more_ask_than_replicate() {
+    fn dump_clients_are_foreign_only_if_they_outnumber_the_replicas() {
         let others = |hosts: &[&str]| {
             let mut read = topology(false);
             let client = |host: &&str| DumpClient { id: 9, user: "repl".into(), host: (*host).into() };
@@ -354,9 +358,10 @@ mod tests {
         assert_eq!(others(&["etl.example.com", &known, &known]), ["repl@etl.example.com"]);
     }
 
-    /// Server 2 replicates from server 9 of another topology, too, whose `server_id` is the primary's.
+    /// Server 2 also replicates from server 9 of another topology, which has the same `server_id` as the
+    /// primary.
     #[test]
-    fn a_second_source_of_the_same_number_is_no_edge() {
+    fn a_foreign_source_with_the_same_server_id_is_ignored() {
         let mut read: Vec<_> =
             [1, 2].map(|n| (samples::address(n), samples::facts(Flavor::MariaDb, n))).into();
         read[0].1.channels.clear();
@@ -377,9 +382,10 @@ mod tests {
         );
     }
 
-    /// Server 4 stands below server 3, and that below the primary; only 1 and 2 are on record, under names of their own.
+    /// Server 4 replicates from server 3, which replicates from the primary. Only servers 1 and 2 are on
+    /// record, under other ids than the discovery gives them.
     #[test]
-    fn whom_no_member_lists_is_taken_in_below_the_source_on_record() {
+    fn unlisted_servers_are_added_below_their_recorded_source() {
         let mut read: Vec<_> =
             [4, 3, 1, 2].map(|n| (samples::address(n), samples::facts(Flavor::MariaDb, n))).into();
         read[0].1.channels = vec![samples::channel(Flavor::MariaDb, 3)];

@@ -1,4 +1,4 @@
-//! Addresses that servers tell of each other, as anybody else would dial them.
+//! Translates the addresses that servers report for each other into addresses that any node can connect to.
 
 pub use crate::core::structure::listing::{as_others_dial, is_loopback};
 
@@ -9,16 +9,18 @@ mod tests {
 
     #[test]
     fn servers_on_loopback_addresses_of_their_own_keep_them() {
-        for (told, by) in [("127.0.0.2", "127.0.0.1"), ("127.0.0.1", "127.10.0.5"), ("::1", "127.0.0.1")] {
-            let told = Address::new(told, 3306);
-            assert_eq!(as_others_dial(&told, &Address::new(by, 3306)), told);
+        for (reported, reporter) in
+            [("127.0.0.2", "127.0.0.1"), ("127.0.0.1", "127.10.0.5"), ("::1", "127.0.0.1")]
+        {
+            let reported = Address::new(reported, 3306);
+            assert_eq!(as_others_dial(&reported, &Address::new(reporter, 3306)), reported);
         }
     }
 
     #[test]
-    fn a_servers_own_machine_is_named_as_others_know_it() {
-        let by = Address::new("db2", 3306);
-        for told in [
+    fn a_loopback_address_is_replaced_by_the_reporting_servers_host() {
+        let reporter = Address::new("db2", 3306);
+        for reported in [
             "localhost",
             "LocalHost",
             "127.0.0.1",
@@ -27,12 +29,12 @@ mod tests {
             "::ffff:127.0.0.1",
             "localhost.localdomain",
         ] {
-            let told = Address::new(told, 3307);
-            assert_eq!(as_others_dial(&told, &by), Address::new("db2", 3307), "{told}");
+            let reported = Address::new(reported, 3307);
+            assert_eq!(as_others_dial(&reported, &reporter), Address::new("db2", 3307), "{reported}");
         }
-        for told in ["db1", "10.0.0.1", "localhost-7.example.com", "2001:db8::1"] {
-            let told = Address::new(told, 3307);
-            assert_eq!(as_others_dial(&told, &by), told);
+        for reported in ["db1", "10.0.0.1", "localhost-7.example.com", "2001:db8::1"] {
+            let reported = Address::new(reported, 3307);
+            assert_eq!(as_others_dial(&reported, &reporter), reported);
         }
     }
 }

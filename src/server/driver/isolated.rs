@@ -1,4 +1,5 @@
-//! The one change of a server that no entry of the log allows: a node without a majority closes a primary that is cut off with it.
+//! Fences a primary that is partitioned together with a node that has lost quorum. This is the only server
+//! change that no log entry authorizes.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use crate::{
     server::tools::Tools,
 };
 
-/// Bound of one fence.
+/// Timeout of one fence attempt.
 const ATTEMPT: Duration = Duration::from_secs(5);
 
-/// Fences it on the word of policy, as that was applied last; a sentence where it has no session.
+/// Fences `primary` on the authority of the last applied policy. Fails if no session to it can be opened.
 pub async fn demote(tools: &Tools, primary: Target) -> Result<StepEnd, String> {
     tools.ports.servers.open(&primary, ATTEMPT).await?;
     let index = *tools.ports.log.applied().borrow();
