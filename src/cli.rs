@@ -1,5 +1,5 @@
-//! The client commands: parse, ask a node, print. They know the API and nothing else of the program; `serve` alone
-//! goes to the daemon, by way of `main`.
+//! The client subcommands: parse the command line, call a node and print the response. They use only the
+//! public API. `main` handles the subcommands that run the daemon or the proxy.
 
 pub mod args;
 mod connect;
@@ -28,14 +28,14 @@ pub use self::{
     error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE, EXIT_USAGE},
 };
 
-/// A terminal that says that it is narrower does not know.
+/// A reported terminal width below this is treated as unknown.
 const NARROWEST: usize = 40;
 
-/// How and where a command prints.
+/// The output format of a subcommand.
 pub struct Printer {
     json: bool,
     paint: Paint,
-    /// Columns of the terminal that it goes to, if it goes to one.
+    /// Width of the terminal, or `None` if the output goes to a pipe or a file.
     columns: Option<usize>,
 }
 
@@ -50,7 +50,7 @@ impl Printer {
         Self { json: cli.json, paint: Paint(paint), columns: columns() }
     }
 
-    /// Prints the answer in the form that was asked for.
+    /// Prints a response as JSON or as text, as the user requested.
     fn print(
         &self,
         json: impl FnOnce() -> serde_json::Value,
@@ -63,7 +63,7 @@ impl Printer {
         write_out(&harmless(&text, self.json))
     }
 
-    /// Prints one object a line, for streams.
+    /// Prints one item of a stream on one line.
     fn print_line(
         &self,
         json: impl FnOnce() -> serde_json::Value,
@@ -74,27 +74,30 @@ impl Printer {
     }
 }
 
-/// Columns of the terminal behind the standard output. `COLUMNS` has the last word, also where there is none.
+/// Returns the width of the terminal on standard output. `COLUMNS` overrides it, and also applies when there
+/// is no terminal.
 fn columns() -> Option<usize> {
-    let told = std::env::var("COLUMNS").ok().and_then(|text| text.parse().ok());
-    let seen = || rustix::termios::tcgetwinsize(std::io::stdout()).ok().map(|size| usize::from(size.ws_col));
-    told.or_else(seen).filter(|columns| *columns >= NARROWEST)
+    let from_env = std::env::var("COLUMNS").ok().and_then(|text| text.parse().ok());
+    let from_terminal =
+        || rustix::termios::tcgetwinsize(std::io::stdout()).ok().map(|size| usize::from(size.ws_col));
+    from_env.or_else(from_terminal).filter(|columns| *columns >= NARROWEST)
 }
 
-/// A reader that went away (`| head`) is no error of ours.
+/// Writes to standard output. Exits successfully if the reader has closed the pipe, as `| head` does.
 fn write_out(text: &str) -> Result<(), CliError> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
-        Err(error) => Err(CliError::local(format!("cannot write the answer: {error}"))),
+        Err(error) => Err(CliError::local(format!("cannot write the output: {error}"))),
         Ok(()) => Ok(()),
     }
 }
 
-/// Reads the command line; exits with 2 and an error, as JSON with `--json`, when it makes no sense.
+/// Parses the command line. If it is invalid, prints an error (as JSON with `--json`) and exits with code 2.
 pub fn parse() -> Cli {
     try_parse().unwrap_or_else(|error| {
-        // Help and version come this way, too. Whatever could not be read, this word was meant.
+        // `--help` and `--version` also arrive as errors. Parsing has failed, so look for `--json` in the raw
+        // arguments.
         if error.use_stderr() && std::env::args_os().skip(1).any(|word| word == "--json") {
             let text = error.render().to_string();
             let text = text.trim().trim_start_matches("error: ");
@@ -114,7 +117,7 @@ fn try_parse() -> Result<Cli, clap::Error> {
     Ok(cli)
 }
 
-/// Runs a client command and prints what came of it.
+/// Runs a client subcommand and prints its result.
 pub async fn run(cli: Cli) -> ExitCode {
     let printer = Printer::new(&cli);
     match verbs::run(cli, &printer).await {
@@ -123,7 +126,7 @@ pub async fn run(cli: Cli) -> ExitCode {
     }
 }
 
-/// Prints an error to the standard error output, as JSON with `--json`.
+/// Prints an error to standard error, as JSON with `--json`, and returns its exit code.
 pub fn report(error: &CliError, json: bool) -> ExitCode {
     let text = if json { error.json().to_string() } else { error.human() };
     eprintln!("{}", harmless(&text, json));

@@ -1,4 +1,4 @@
-//! What can be typed. The text of `--help` is written here.
+//! The command-line arguments. Their doc comments are the text of `--help`.
 
 mod applicable;
 mod arrange;
@@ -22,46 +22,50 @@ pub use self::{
 use super::duration::{Span, span};
 
 const AFTER: &str = "\
-Clusters are named by id, by alias, or by HOST:PORT of any member; servers by HOST:PORT or by id.
-Any node can be asked: it passes the question on to the leader. Ask several with QUORATE_ENDPOINTS=a:7201,b:7201,c:7201.
+Names:
+  CLUSTER  an alias, a cluster id, or the address of any member
+  SERVER   HOST:PORT, a server id, or HOST alone if that is unambiguous
+
+Any node accepts commands and forwards them to the leader. To try several:
+  export QUORATE_ENDPOINTS=a:7201,b:7201,c:7201
 
 Exit codes:
-  0  done
-  1  refused or failed: the text says why; also a switchover or failover that was started and did not succeed
-  2  wrong usage: nothing was asked
-  3  no node can be reached
-  4  the group has no leader or is not made yet, or the asked node is no member any more
-  5  `check` found something
+  0  success
+  1  refused or failed, including a switchover or failover that had started
+  2  invalid usage; no change was requested
+  3  no node is reachable
+  4  the group has no leader or is not initialised, or the node was removed
+  5  `check` found problems
 
 First steps:
-  quorate nodes init 1=10.0.0.1:7101 2=10.0.1.1:7101 3=10.0.2.1:7101     once per group
-  quorate discover db1.example:3306 --alias orders                      adopt a topology
-  quorate topology orders                                               look at it
-  quorate plan orders                                                   what if the primary died now?";
+  quorate nodes init 1=10.0.0.1:7101 2=10.0.1.1:7101 3=10.0.2.1:7101
+  quorate discover db1.example:3306 --alias orders    # add a cluster
+  quorate status                                      # see how it is doing
+  quorate plan orders                                 # preview a failover
 
-/// See and steer a group of Quorate nodes, which fail over MySQL and MariaDB clusters.
+Run `quorate help COMMAND` for a command's options and examples.";
+
+/// Automatic failover for MySQL and MariaDB replication.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, after_help = AFTER, max_term_width = 110)]
 pub struct Cli {
-    /// Where and how to connect.
     #[command(flatten)]
     pub connect: Connect,
     /// Print JSON with stable keys instead of text.
     #[arg(long, global = true, help_heading = "Output")]
     pub json: bool,
-    /// Colour: on a terminal, always, or never.
+    /// When to use colour.
     #[arg(long, global = true, value_enum, default_value_t, value_name = "WHEN", help_heading = "Output")]
     pub color: Color,
-    /// What to do.
     #[command(subcommand)]
     pub verb: Verb,
 }
 
-/// Where and how to connect.
+/// Options for connecting to a node.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Connection")]
 pub struct Connect {
-    /// Client address of a node; may be given several times, each is tried in turn.
+    /// Client address of a node; repeat it to try several nodes in turn.
     #[arg(
         long = "endpoint",
         global = true,
@@ -71,361 +75,365 @@ pub struct Connect {
         default_value = "127.0.0.1:7201"
     )]
     pub endpoints: Vec<String>,
-    /// PEM file of the authority that the nodes' certificates come from; switches TLS on.
+    /// PEM file of the CA that signed the nodes' certificates; enables TLS.
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_TLS_CA")]
     pub tls_ca: Option<PathBuf>,
-    /// PEM file of your own certificate.
+    /// PEM file of your client certificate.
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_TLS_CERT", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
-    /// PEM file of its private key.
+    /// PEM file of your client certificate's private key.
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_TLS_KEY", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Name that the nodes' certificates bear, where it is not the host of the endpoint.
+    /// Name in the nodes' certificates, if it differs from the endpoint's host.
     #[arg(long, global = true, value_name = "NAME", env = "QUORATE_TLS_NAME")]
     pub tls_name: Option<String>,
-    /// File with your NAME:PASSWORD, where the nodes know users.
+    /// File that contains your NAME:PASSWORD, if the nodes require a login.
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_LOGIN_FILE")]
     pub login_file: Option<PathBuf>,
-    /// Longest wait for one answer.
+    /// How long to wait for each response.
     #[arg(long, global = true, value_name = "TIME", default_value = "30s", value_parser = span)]
     pub timeout: Span,
-    /// Answer from what the asked node knows, even without a leader; may be out of date.
+    /// Read the node's local state, even without a leader; it may be out of date.
     #[arg(long, global = true)]
     pub stale: bool,
-    /// Who asks, for the audit trail; your login and host if left out.
+    /// Name recorded in the audit log (default: your login and host).
     #[arg(long, global = true, value_name = "NAME", env = "QUORATE_BY")]
     pub by: Option<String>,
-    /// Id of a change, so that a repetition with the same id is no second change; a new one if left out.
+    /// Idempotency key: a change repeated with the same id is applied only once (default: a random id).
     #[arg(long, global = true, value_name = "ID")]
     pub request_id: Option<String>,
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// List the clusters: primary, problems, block, running recovery.
+    /// List clusters with their primaries and problems.
     Clusters,
-    /// Show a cluster as a tree: who replicates from whom, and how well.
+    /// Show a cluster's replication topology.
     #[command(after_help = TREE_HELP)]
     Topology {
-        /// Which; may be left out when there is only one.
+        /// Cluster to show; optional if there is only one.
         cluster: Option<String>,
-        /// Only the tree, without colour and at any width: it fits a chat's code block.
+        /// Print only the tree, without colour or line wrapping.
         #[arg(long)]
         plain: bool,
     },
-    /// List what is wrong, worst first.
-    #[command(after_help = "What to do about one: quorate explain CODE")]
+    /// List current problems, most severe first.
+    #[command(after_help = "For advice on a problem, run `quorate explain CODE`.")]
     Problems {
-        /// Only of this cluster.
+        /// Show only this cluster's problems.
         cluster: Option<String>,
     },
-    /// Try all that a failover rests on, and print what mends each finding. Changes nothing.
+    /// Check that a failover would work, and suggest fixes.
     #[command(
-        after_help = "Exits with 5 where something was found.\nExamples:\n  quorate check orders\n  quorate check db1.example:3306"
+        after_help = "Tests grants, accounts, timeouts and durability settings from every node. Changes \
+             nothing. Exits with code 5 if it finds a problem."
     )]
     Check {
-        /// A cluster, or one server.
+        /// Cluster or server to check.
         target: String,
     },
-    /// Who saw what and when, whether the nodes agree, what stands against a recovery. Of a code: what to do.
+    /// Explain a cluster's state, a problem code or a refusal.
     #[command(
-        after_help = "Examples:\n  quorate explain orders\n  quorate explain DeadPrimary        a problem's code\n  quorate explain CLUSTER_BLOCKED    a refusal's reason"
+        after_help = "For a cluster, shows each node's verdict, whether a quorum agrees, and what would prevent an automatic recovery. For a problem code or a refusal reason, prints what it means and what to do."
     )]
     Explain {
-        /// A cluster; or a problem's code or a refusal's reason, which needs no node.
+        /// Cluster, problem code or refusal reason; the last two need no running node.
         #[arg(value_name = "CLUSTER|CODE")]
         what: String,
     },
-    /// What would happen if the primary died now, or what would prevent it. Changes nothing.
+    /// Show what would happen if the primary failed now.
     Plan {
-        /// Which.
+        /// Cluster to plan a failover for.
         cluster: String,
     },
-    /// Who would be promoted if the primary died now: one HOST:PORT, for scripts.
+    /// Print the address of the best promotion candidate.
     Candidate {
-        /// Which cluster.
+        /// Cluster to choose a candidate in.
         cluster: String,
     },
-    /// List recoveries and switchovers, newest first.
+    /// List failovers and switchovers, newest first.
     Recoveries {
-        /// Only of this cluster.
+        /// Show only this cluster's recoveries.
         cluster: Option<String>,
-        /// At most this many.
+        /// Maximum number of recoveries to list.
         #[arg(long, default_value_t = 20, value_name = "N")]
         limit: u32,
     },
-    /// Failures that were only observed: what Quorate would have done, and what others did.
+    /// List failures recorded in observe mode.
     Observations {
-        /// Only of this cluster.
+        /// Show only this cluster's failures.
         cluster: Option<String>,
-        /// At most this many.
+        /// Maximum number of failures to list.
         #[arg(long, default_value_t = 20, value_name = "N")]
         limit: u32,
     },
-    /// Show one recovery whole: evidence, candidates, steps, loss.
+    /// Show one recovery: data loss, evidence and steps.
     Recovery {
-        /// Its number, as `quorate recoveries` lists it.
+        /// Recovery id, as listed by `quorate recoveries`.
         id: u64,
     },
-    /// What happened, oldest first.
+    /// List or follow events, oldest first.
     Events(EventArgs),
-    /// Acknowledge recoveries: lifts the block that followed them.
+    /// Acknowledge recoveries, which ends their cooldown.
     #[command(
         group = ArgGroup::new("scope").required(true).args(["recovery", "cluster", "all"]),
-        after_help = "Examples:\n  quorate ack 4711 --comment 'disk replaced'\n  quorate ack --cluster orders --comment 'seen, T-1234'"
+        after_help = "After a completed failover, further automatic failovers of the cluster are blocked for \
+             a while (policy `block_for_ms`). Acknowledging the recovery lifts the block."
     )]
     Ack {
-        /// Number of one recovery.
+        /// Id of the recovery to acknowledge.
         recovery: Option<u64>,
-        /// All of this cluster.
+        /// Acknowledge all recoveries of this cluster.
         #[arg(long)]
         cluster: Option<String>,
-        /// All there are; also clears the fleet-wide breaker.
+        /// Acknowledge all recoveries, and reset the fleet-wide circuit breaker.
         #[arg(long)]
         all: bool,
-        /// What was found, for those who come after.
+        /// Comment, recorded in the audit log.
         #[arg(long)]
         comment: String,
     },
-    /// Change a healthy primary without losing a write. The old one becomes a replica.
+    /// Replace a healthy primary without losing writes.
     #[command(
-        after_help = "Refuses when a long statement or table lock would stretch the pause, or a prepared XA transaction exists, and names it.\nExamples:\n  quorate switchover orders --dry-run\n  quorate switchover orders --to db2.example:3306"
+        after_help = "The old primary becomes a replica. The switchover is refused if a long statement or a \
+             table lock would prolong the write pause, or if a prepared XA transaction exists."
     )]
     Switchover {
-        /// Which cluster.
+        /// Cluster to switch over.
         cluster: String,
-        /// New primary; the best one if left out.
+        /// Replica to promote (default: the best candidate).
         #[arg(long, value_name = "SERVER")]
         to: Option<String>,
-        /// Show the plan and every candidate with why or why not; change nothing.
+        /// Show the plan and how each candidate was judged; change nothing.
         #[arg(long)]
         dry_run: bool,
-        /// End client sessions that hold transactions open, run statements or hold tables, instead of refusing.
+        /// Kill client sessions with open transactions, running statements or table locks, instead of
+        /// refusing.
         #[arg(long)]
         kill_writers: bool,
-        /// Check to waive.
+        /// Safety check to skip.
         #[arg(long, value_enum, value_name = "RULE")]
         waive: Vec<SwitchoverWaive>,
-        /// Do not wait for the end.
+        /// Return as soon as the switchover has started.
         #[arg(long)]
         no_wait: bool,
     },
-    /// Replace the primary by force, now.
+    /// Force a failover now.
     #[command(
-        after_help = "Passes the same gate as an automatic failover, but for the rules waived by name.\nExamples:\n  quorate failover orders --dry-run\n  quorate failover orders --waive verdict --waive loss"
+        after_help = "The safety checks of an automatic failover apply, except for those named with --waive."
     )]
     Failover {
-        /// Which cluster.
+        /// Cluster to fail over.
         cluster: String,
-        /// New primary; the best one if left out.
+        /// Replica to promote (default: the best candidate).
         #[arg(long, value_name = "SERVER")]
         to: Option<String>,
-        /// Show the plan and every candidate with why or why not; change nothing.
+        /// Show the plan and how each candidate was judged; change nothing.
         #[arg(long)]
         dry_run: bool,
-        /// Rule to waive; may be given several times.
+        /// Safety check to skip; may be repeated.
         #[arg(long, value_enum, value_name = "RULE")]
         waive: Vec<Waive>,
-        /// Do not wait for the end.
+        /// Return as soon as the failover has started.
         #[arg(long)]
         no_wait: bool,
     },
-    /// Adopt the whole topology of one server, or look at a known one again.
-    #[command(
-        after_help = "One server is enough: its source and all replicas are found, at any depth.\nExample:\n  quorate discover db1.example:3306 --alias orders"
-    )]
+    /// Add a cluster, or rescan a known one.
+    #[command(after_help = "One server is enough: Quorate finds its source and all replicas, at any depth.")]
     Discover {
-        /// Any server of the topology; port 3306 if left out.
+        /// HOST[:PORT] of any server in the cluster (default port: 3306).
         address: String,
         /// Name for the cluster, if it is new.
         #[arg(long)]
         alias: Option<String>,
-        /// Look and tell, adopt nothing.
+        /// Show the servers that were found; change nothing.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Adopt a topology that is in another group's care, or a copy of such a one.
+    /// Add a cluster that another Quorate group manages.
     #[command(
-        after_help = "The other group sees its marks replaced within a minute, and recovers these servers no more.\nExample:\n  quorate take-over db1.example:3306 --dry-run"
+        after_help = "Replaces the other group's ownership marker on the servers. That group notices within a \
+             minute and stops recovering them. Also use this for a copy of a managed cluster, which \
+             carries the same marker."
     )]
     TakeOver {
-        /// Any server of the topology; port 3306 if left out.
+        /// HOST[:PORT] of any server in the cluster (default port: 3306).
         address: String,
         /// Name for the cluster, if it is new.
         #[arg(long)]
         alias: Option<String>,
-        /// Look and tell, adopt nothing.
+        /// Show the servers that were found; change nothing.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Who replicates from whom.
     #[command(flatten)]
     Arrange(ArrangeVerb),
-    /// Take over what another tool knows: its clusters and what people set there.
+    /// Import clusters and settings from another tool.
     #[command(subcommand)]
     Import(ImportVerb),
-    /// Forget a cluster, or one server of it. No server is changed.
-    #[command(group = ArgGroup::new("what").required(true).args(["cluster", "server"]))]
+    /// Stop managing a cluster or a server.
+    #[command(group = ArgGroup::new("what").required(true).args(["cluster", "server"]), after_help = "Nothing is changed on the servers.")]
     Forget {
-        /// Cluster to forget.
+        /// Alias or id of the cluster to forget.
         cluster: Option<String>,
-        /// Server to forget.
+        /// Forget only this server.
         #[arg(long)]
         server: Option<String>,
-        /// Only check.
+        /// Validate the request; change nothing.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Name a cluster.
+    /// Set or remove a cluster's name.
     #[command(group = ArgGroup::new("name").required(true).args(["alias", "remove"]))]
     Alias {
-        /// Which.
+        /// Cluster to rename.
         cluster: String,
-        /// Its new name: letters, digits, `-`, `_`, `.`.
+        /// New name, made of letters, digits, `-`, `_` and `.`.
         alias: Option<String>,
-        /// Take its name away.
+        /// Remove the cluster's name.
         #[arg(long)]
         remove: bool,
     },
-    /// Confirm a server whose identity changed, or release a quarantined one.
+    /// Accept a server's new identity, or end its quarantine.
     Confirm {
-        /// Which.
+        /// Server whose identity changed, or which is quarantined.
         server: String,
     },
-    /// Allow or forbid automatic recoveries, or only observe what they would do. Yours stay possible.
+    /// Enable, disable or only observe automatic recoveries.
     #[command(
-        after_help = "Beside another tool: `observe` records each failure with what Quorate would have done, and with what was then done by\nsomebody else; `quorate observations` compares them.\nExample:\n  quorate recoveries-enabled observe --why 'a month beside orchestrator'"
+        after_help = "Manual failovers and switchovers remain possible. Use `observe` to run beside another \
+             failover tool: Quorate records what it would have done about each failure, and `quorate \
+             observations` compares that with what happened."
     )]
     RecoveriesEnabled {
-        /// On or off.
+        /// New mode of automatic recoveries.
         #[arg(value_enum)]
         switch: OnOff,
-        /// Only of this cluster.
+        /// Apply to this cluster only (default: all clusters).
         #[arg(long)]
         cluster: Option<String>,
-        /// Why; needed for `off` and `observe`.
+        /// Reason, recorded in the audit log; required for `off` and `observe`.
         #[arg(long, default_value = "")]
         why: String,
     },
-    /// No automatic recovery on account of one server for a while.
-    #[command(
-        after_help = "Example:\n  quorate downtime db1.example:3306 --for 2h --why 'kernel upgrade, T-77'\n  quorate downtime db1.example:3306 --end"
-    )]
+    /// Suspend automatic recovery for one server.
     Downtime {
-        /// Which server.
+        /// Server whose failure must not start a recovery.
         server: String,
-        /// How long and why.
         #[command(flatten)]
         pause: PauseArgs,
     },
-    /// No automatic recovery of one cluster for a while.
+    /// Suspend automatic recovery for a cluster.
     Maintenance {
-        /// Which cluster.
+        /// Cluster in which no automatic recovery may start.
         cluster: String,
-        /// How long and why.
         #[command(flatten)]
         pause: PauseArgs,
     },
-    /// Prefer or avoid a server as new primary.
+    /// Prefer or avoid a server as the new primary.
     PromotionRule {
-        /// Which.
+        /// Server that the rule applies to.
         server: String,
-        /// The rule.
+        /// Preference for promoting the server.
         #[arg(value_enum)]
         rule: Rule,
-        /// For how long; until changed if left out.
+        /// How long the rule applies (default: until it is changed).
         #[arg(long = "for", value_name = "TIME", value_parser = span)]
         for_: Option<Span>,
     },
-    /// Note something about servers or clusters, for people and scripts. It decides nothing.
+    /// Set or remove a tag on servers or clusters.
     #[command(
-        after_help = "Examples:\n  quorate tag db3.example:3306 --set role=backup\n  quorate tag orders --set domain=orders.db.example\n  quorate tag db3.example:3306 --remove role",
+        after_help = "Tags are labels for operators and scripts. They do not affect Quorate's decisions.",
         group = ArgGroup::new("what").required(true).args(["set", "remove"])
     )]
     Tag {
-        /// Which.
+        /// Servers or clusters to tag.
         #[arg(value_name = "SERVER|CLUSTER", required = true)]
         targets: Vec<String>,
-        /// The tag.
+        /// Tag to set, with an optional value.
         #[arg(long, value_name = "NAME[=VALUE]")]
         set: Option<String>,
-        /// Take it away.
+        /// Tag to remove.
         #[arg(long, value_name = "NAME")]
         remove: Option<String>,
     },
-    /// Everything people have set: switches, downtimes, maintenance, rules, blocks, tags.
+    /// List downtimes, promotion rules, cooldowns and tags.
     Settings,
-    /// Read or change the policy: intervals, blocks, limits; the same on all nodes.
+    /// Show or change the policy, which all nodes share.
     #[command(subcommand)]
     Policy(PolicyVerb),
-    /// The nodes of the group: make it, look at it, change it.
+    /// Create, inspect or change the Raft group.
     #[command(subcommand)]
     Nodes(NodesVerb),
-    /// Run a node.
+    /// Run a Quorate node.
     Serve {
-        /// Its file; see deploy/quorate.toml.
+        /// The node's configuration file; see deploy/quorate.toml.
         #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
         config: PathBuf,
-        /// Only check the file, and what it names, and say what is wrong.
+        /// Validate the configuration and the files that it refers to, then exit.
         #[arg(long)]
         check: bool,
-        /// Change no server, whatever policy and people say; record what would have been done. For a trial beside another tool:
-        /// start every node so.
+        /// Never change a server, whatever the policy or operators request; only record what would have been
+        /// done. For a trial beside another tool, start every node with this flag.
         #[arg(long)]
         observe_only: bool,
     },
-    /// Lead applications' connections to the primary, or to replicas.
+    /// Route client connections to the primary or replicas.
     Proxy(ProxyArgs),
-    /// Print completions for a shell.
+    /// Print a shell completion script.
     Completions {
-        /// Which.
+        /// Shell to print the script for.
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
 }
 
 const TREE_HELP: &str = "\
-Each line: sign, server, [lag, status, version, mode, binlog format, extras]
-  sign     + replicates and was seen recently; - otherwise; the root has none
-  lag      seconds behind; null: not replicating; unknown: not seen recently
-  status   ok, lag, nonreplicating, unchecked (never answered), invalid (does not answer now)
-  mode     rw or ro, as it was last read; ?: not known
-  extras   >> logs what it replicates; GTID, GTID:errant; semi:source, semi:replica; downtimed; quarantined; replaced;
-           changed; multi-source; fence: a standing order is on it; fence unknown: one may still land";
+Each line of the tree: sign, server, [lag,status,version,mode,format,extras]
+  sign    + replicating and recently probed; - otherwise; none on a root
+  lag     seconds behind; null: not replicating; unknown: no recent probe
+  status  ok, lag, nonreplicating, unchecked (has never responded),
+          invalid (is not responding)
+  mode    rw: writable; ro: read-only; ?: unknown
+  format  binlog format, or nobinlog
+  extras  >>: logs replica updates; GTID, GTID:errant; semi:source,
+          semi:replica; co-primary; multi-source; downtimed; quarantined;
+          replaced: a former primary; changed: its identity changed;
+          fence: it is kept read-only until it rejoins;
+          fence unknown: a request to make it read-only may still take effect";
 
-/// Which events.
+/// Arguments of `quorate events`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  quorate events --follow --cluster orders --json")]
 pub struct EventArgs {
-    /// Go on with new ones until interrupted; comes back by itself when a node goes away.
+    /// Keep printing new events until interrupted; reconnects if a node goes down.
     #[arg(long, short)]
     pub follow: bool,
-    /// From this log index on.
+    /// Start at this log index.
     #[arg(long, value_name = "INDEX")]
     pub from: Option<u64>,
-    /// The newest N (with --from: the first N). With --follow and no --from: N before the new ones.
+    /// Number of events to list: the newest N, or the first N with --from.
     #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
     pub limit: u32,
-    /// Only of this cluster.
+    /// Show only this cluster's events.
     #[arg(long)]
     pub cluster: Option<String>,
-    /// Only of this kind, e.g. recovery_started; may be given several times.
+    /// Show only events of this kind, such as recovery_started; may be repeated.
     #[arg(long = "kind", value_name = "KIND")]
     pub kinds: Vec<String>,
 }
 
-/// How long and why.
+/// The duration and reason of a downtime or maintenance.
 #[derive(Debug, Args)]
 #[group(skip)]
 pub struct PauseArgs {
-    /// For how long: 30m, 2h, 1d.
+    /// Duration, such as 30m, 2h or 1d.
     #[arg(long = "for", value_name = "TIME", value_parser = span, required_unless_present = "end")]
     pub for_: Option<Span>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     #[arg(long, required_unless_present = "end")]
     pub why: Option<String>,
-    /// End it now.
+    /// End the suspension now.
     #[arg(long, conflicts_with_all = ["for_", "why"])]
     pub end: bool,
 }

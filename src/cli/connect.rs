@@ -1,4 +1,4 @@
-//! Asks nodes in turn until one answers.
+//! Connects to the nodes and tries them in turn until one responds.
 
 use std::{future::Future, net::IpAddr, time::Duration};
 
@@ -24,40 +24,42 @@ use crate::{
     },
 };
 
-/// How long one dial may take.
+/// Timeout for opening one connection.
 const DIAL_MAX: Duration = Duration::from_secs(3);
-/// After so long a silence a node that has a call in hand is asked whether it lives.
+/// Longest silence during a call before the client sends an HTTP/2 keep-alive ping.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Open ways to the group.
+/// A client's channels to the nodes, with the options that apply to every request.
 pub struct Session {
     ways: Vec<(String, Channel)>,
     first: usize,
     timeout: Duration,
-    /// Read without a leader.
+    /// Reads may be served from a node's local state, without a leader.
     pub stale: bool,
-    /// Who asks.
+    /// The caller's name for the audit log.
     pub by: String,
-    /// Id of the change that is made, if one is.
+    /// The idempotency key of this command's change, if it makes one.
     pub request_id: String,
     has_given_request_id: bool,
-    /// Name and password, as HTTP carries them.
+    /// The value of the HTTP `authorization` header.
     login: Option<MetadataValue<Ascii>>,
 }
 
 impl Session {
-    /// Prepares the ways; nothing is dialled yet.
+    /// Creates a channel for each endpoint. Channels connect on first use.
     pub fn new(connect: &Connect) -> Result<Self, CliError> {
         let tls = tls_of(connect)?;
         let login = login(connect)?;
         let mut ways = Vec::new();
-        // So that a node that hangs leaves time for all the others.
+        // Each endpoint gets a share of the timeout, so that a node that hangs leaves time to try the others.
         let share = connect.timeout.0 / u32::try_from(connect.endpoints.len() + 1).unwrap_or(u32::MAX);
         for text in &connect.endpoints {
             ways.push((text.clone(), way(text, tls.as_ref(), share)?));
         }
         if ways.is_empty() {
-            return Err(CliError::usage("no endpoint; give --endpoint HOST:PORT or set QUORATE_ENDPOINTS"));
+            return Err(CliError::usage(
+                "no endpoint was given; pass --endpoint HOST:PORT or set QUORATE_ENDPOINTS",
+            ));
         }
         Ok(Self {
             ways,
@@ -71,7 +73,7 @@ impl Session {
         })
     }
 
-    /// What is asked, with who asks.
+    /// Wraps a message in a request that carries the caller's credentials.
     pub fn request<I>(&self, input: I) -> Request<I> {
         let mut request = Request::new(input);
         if let Some(login) = &self.login {
@@ -80,23 +82,25 @@ impl Session {
         request
     }
 
-    /// How many ways there are.
+    /// Returns the number of endpoints.
     pub fn ways(&self) -> usize {
         self.ways.len()
     }
 
-    /// Starts with the next way from now on.
+    /// Moves on to the next endpoint.
     pub fn turn(&mut self) {
         self.first = (self.first + 1) % self.ways.len();
     }
 
-    /// The way that answered last.
+    /// Returns the name and channel of the current endpoint.
     pub fn channel(&self) -> (String, Channel) {
         self.ways[self.first].clone()
     }
 
-    /// Asks each node in turn. A change carries its request id, so asking another node after a broken connection is no
-    /// second change; one without such an id goes to one node that answers, and once.
+    /// Sends a request to each node in turn until one responds.
+    ///
+    /// An idempotent write carries its request id, so it is safe to resend after a broken connection. Any
+    /// other write is sent only once, to a node that has just responded to a ping.
     pub async fn ask<I, O, F>(
         &mut self,
         input: I,
@@ -107,10 +111,10 @@ impl Session {
         F: Future<Output = Result<Response<O>, Status>>,
     {
         self.check_flags(I::FATE)?;
-        let bound = self.timeout;
-        let (mut unreachable, mut late) = (Vec::new(), Vec::new());
+        let time_limit = self.timeout;
+        let (mut unreachable, mut timed_out) = (Vec::new(), Vec::new());
         let mut leaderless: Option<CliError> = None;
-        let until = Instant::now() + bound;
+        let until = Instant::now() + time_limit;
         for _ in 0..self.ways.len() {
             let (name, channel) = self.channel();
             let mut request = self.request(input.clone());
@@ -123,17 +127,17 @@ impl Session {
                 self.turn();
                 continue;
             }
-            // The transport counts from when it is connected.
-            let answer = timeout(left, call(channel, request)).await;
-            match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))) {
-                Ok(answer) => return Ok(answer.into_inner()),
-                Err(status) if is_late(&status) && I::FATE == Fate::Reads => late.push(name),
+            // tonic's own timeout only starts once the connection is open.
+            let response = timeout(left, call(channel, request)).await;
+            match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time"))) {
+                Ok(response) => return Ok(response.into_inner()),
+                Err(status) if is_late(&status) && I::FATE == Fate::Reads => timed_out.push(name),
                 Err(status) if error_info(&status).is_none() && is_unknown(&status, I::FATE) => {
-                    let why = match is_late(&status) {
-                        true => format!("no answer within {} ms", bound.as_millis()),
+                    let cause = match is_late(&status) {
+                        true => format!("no response within {} ms", time_limit.as_millis()),
                         false => transport_text(&status),
                     };
-                    return Err(fate::unknown(I::FATE, &name, &why, &self.request_id));
+                    return Err(fate::unknown(I::FATE, &name, &cause, &self.request_id));
                 }
                 Err(status) if is_transport(&status) => {
                     unreachable.push(format!("{name}: {}", transport_text(&status)));
@@ -151,9 +155,9 @@ impl Session {
             }
             self.turn();
         }
-        Err(leaderless.unwrap_or_else(|| match late.is_empty() {
+        Err(leaderless.unwrap_or_else(|| match timed_out.is_empty() {
             true => none_reachable(&unreachable),
-            false => too_late(&late, bound),
+            false => too_late(&timed_out, time_limit),
         }))
     }
 
@@ -164,63 +168,68 @@ impl Session {
         }
         if self.has_given_request_id && fate == Fate::ChangesAgain {
             return Err(CliError::usage(
-                "--request-id cannot make this command safe to repeat; look at `quorate nodes status` before you repeat it",
+                "--request-id cannot make this command safe to repeat; check `quorate nodes status` \
+                 before you repeat it",
             ));
         }
         Ok(())
     }
 
-    /// Turns a stream's end into an error, or `None` when another way may do.
+    /// Converts the status that ended a stream into an error. Returns `None` for a transport failure, after
+    /// which another node may continue the stream.
     pub fn stream_error(&self, status: &Status) -> Option<CliError> {
         if is_transport(status) { None } else { Some(CliError::from_status(status)) }
     }
 }
 
-/// The ways to all nodes, by name, for who watches them all at once.
+/// Returns the name and channel of every endpoint, for callers that watch all nodes at once.
 pub fn ways(connect: &Connect) -> Result<Vec<(String, Channel)>, CliError> {
     Session::new(connect).map(|session| session.ways)
 }
 
-/// Whether a node is there at all: a harmless question.
-async fn answers(channel: &Channel, within: Duration) -> Result<(), Status> {
-    let ask = async {
+/// Checks that a node responds, using a read that needs no leader.
+async fn answers(channel: &Channel, time_limit: Duration) -> Result<(), Status> {
+    let call = async {
         let mut nodes = NodesClient::new(channel.clone());
         nodes.status(pb::StatusRequest { stale: true }).await
     };
-    let late = |_| Err(Status::deadline_exceeded("no answer in time"));
-    match timeout(within, ask).await.unwrap_or_else(late) {
+    let timed_out = |_| Err(Status::deadline_exceeded("no response in time"));
+    match timeout(time_limit, call).await.unwrap_or_else(timed_out) {
         Err(status) if is_transport(&status) || is_late(&status) => Err(status),
         _ => Ok(()),
     }
 }
 
-/// Somebody was there, and nobody answered in time.
-fn too_late(nodes: &[String], bound: Duration) -> CliError {
-    let (nodes, ms) = (nodes.join(", "), bound.as_millis());
+/// Returns the error for a read that timed out on every node that was reachable.
+fn too_late(nodes: &[String], time_limit: Duration) -> CliError {
+    let (nodes, ms) = (nodes.join(", "), time_limit.as_millis());
     let text = format!(
-        "no answer within {ms} ms from {nodes}; nothing was changed: ask again, or give a longer --timeout"
+        "no response from {nodes} within {ms} ms; nothing was changed. Retry, or pass a longer \
+         --timeout"
     );
     CliError::new(EXIT_UNREACHABLE, "UNREACHABLE", text)
 }
 
-/// No way led anywhere.
-pub fn none_reachable(each: &[String]) -> CliError {
-    // How the transport puts it when a port that wants TLS is spoken to in plain text.
-    let other_protocol = each.iter().any(|why| why.contains("frame with invalid size"));
+/// Returns the error for a request that reached no node. `failures` has one description per endpoint.
+pub fn none_reachable(failures: &[String]) -> CliError {
+    // h2 reports this when a plain-text client talks to a TLS port.
+    let other_protocol = failures.iter().any(|why| why.contains("frame with invalid size"));
     let hint = match other_protocol {
         true => {
-            "what answers there does not speak plain gRPC: a node with certificates? Give --tls-ca, --tls-cert and --tls-key"
+            "the endpoint does not speak plain gRPC. If the node uses TLS, pass --tls-ca, --tls-cert \
+             and --tls-key"
         }
-        false => "is `quorate serve` running there? --endpoint names others",
+        false => "check that `quorate serve` is running there, or pass another --endpoint",
     };
     CliError::new(
         EXIT_UNREACHABLE,
         "UNREACHABLE",
-        format!("no node can be reached ({}); {hint}", each.join("; ")),
+        format!("no node can be reached ({}); {hint}", failures.join("; ")),
     )
 }
 
-/// Within `share` its node is found dead or alive, whether it is dialled or has a call in hand.
+/// Creates the channel for one endpoint. A dead node is detected within `share`, both while connecting and
+/// during a call.
 fn way(text: &str, tls: Option<&ClientTlsConfig>, share: Duration) -> Result<Channel, CliError> {
     let bad = |why: String| CliError::usage(format!("endpoint `{text}`: {why}"));
     let bare = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or(text);
@@ -265,7 +274,8 @@ fn tls_of(connect: &Connect) -> Result<Option<ClientTlsConfig>, CliError> {
     Ok(Some(config))
 }
 
-/// Returns the `authorization` header for `--login-file`. A password goes to this host, or over TLS.
+/// Returns the `authorization` header for `--login-file`. Without TLS, the password is only sent to loopback
+/// addresses.
 pub fn login(connect: &Connect) -> Result<Option<MetadataValue<Ascii>>, CliError> {
     let Some(file) = &connect.login_file else { return Ok(None) };
     let read =
@@ -276,24 +286,25 @@ pub fn login(connect: &Connect) -> Result<Option<MetadataValue<Ascii>>, CliError
     if !line.contains(':') {
         return Err(CliError::usage(format!("{}: its first line must be NAME:PASSWORD", file.display())));
     }
-    let here = |text: &String| {
+    let is_loopback = |text: &String| {
         let bare = text.trim_start_matches("http://").trim_end_matches('/');
         let host = bare.parse::<crate::model::address::Address>().map(|address| address.host);
         host.is_ok_and(|host| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
     };
-    if connect.tls_ca.is_none() && !connect.endpoints.iter().all(here) {
+    if connect.tls_ca.is_none() && !connect.endpoints.iter().all(is_loopback) {
         return Err(CliError::usage(
-            "--login-file needs --tls-ca: others could read the password on its way",
+            "--login-file needs --tls-ca; without TLS the password would cross the network in plain \
+             text",
         ));
     }
-    let coded = BASE64_STANDARD.encode(line);
-    Ok(Some(format!("Basic {coded}").parse().expect("letters and digits")))
+    let encoded = BASE64_STANDARD.encode(line);
+    Ok(Some(format!("Basic {encoded}").parse().expect("base64 is valid in a header")))
 }
 
-/// Login and host, as far as the environment knows them.
+/// Returns `login@host` of the current user.
 pub fn whoami() -> String {
     let login = ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let name = format!("{}@{host}", login.unwrap_or_else(|| "somebody".into()));
+    let name = format!("{}@{host}", login.unwrap_or_else(|| "unknown".into()));
     name.chars().take(64).filter(|c| !c.is_control()).collect()
 }

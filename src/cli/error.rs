@@ -1,52 +1,50 @@
-//! How a command fails: a sentence for people, an object for machines, an exit code for scripts.
-
+//! Errors of the client subcommands. Each has a message, a JSON form and an exit code.
 use std::{collections::BTreeMap, error::Error as _};
 
-use prost::Message;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
+use tonic_types::{ErrorInfo, StatusExt as _};
 
-/// Refused, or failed.
+/// The request was refused or failed.
 pub const EXIT_FAILED: u8 = 1;
-/// Wrong usage.
+/// The command line is invalid.
 pub const EXIT_USAGE: u8 = 2;
-/// No node reachable.
+/// No node is reachable.
 pub const EXIT_UNREACHABLE: u8 = 3;
 /// The group has no leader.
 pub const EXIT_NO_LEADER: u8 = 4;
-/// `check` found something.
+/// `check` found problems.
 pub const EXIT_FOUND: u8 = 5;
 
-/// A command that did not do what was asked.
+/// The failure of a subcommand.
 #[derive(Debug)]
 pub struct CliError {
-    /// Exit code.
+    /// The process's exit code.
     pub exit: u8,
-    /// Stable reason.
+    /// A stable upper-case identifier, such as `CLUSTER_BLOCKED`.
     pub reason: String,
-    /// What, where, what to do.
+    /// The human-readable message.
     pub text: String,
-    /// The numbers.
+    /// Details of a refusal, by name.
     pub metadata: BTreeMap<String, String>,
 }
 
 impl CliError {
-    /// Wrong usage that clap cannot see.
+    /// Creates a usage error that clap cannot detect.
     pub fn usage(text: impl Into<String>) -> Self {
         Self::new(EXIT_USAGE, "USAGE", text)
     }
 
-    /// Something on this side went wrong.
+    /// Creates an error for a failure in the client itself.
     pub fn local(text: impl Into<String>) -> Self {
         Self::new(EXIT_FAILED, "FAILED", text)
     }
 
-    /// With a reason.
     pub fn new(exit: u8, reason: &str, text: impl Into<String>) -> Self {
         Self { exit, reason: reason.into(), text: text.into(), metadata: BTreeMap::new() }
     }
 
-    /// A node's answer.
+    /// Converts a node's gRPC error.
     pub fn from_status(status: &Status) -> Self {
         let Some(info) = error_info(status) else {
             return Self::local(format!("{}: {}", status.code(), status.message()));
@@ -59,7 +57,7 @@ impl CliError {
         Self { exit, reason: info.reason, text: status.message().to_owned(), metadata }
     }
 
-    /// For people.
+    /// Formats the error for a terminal.
     pub fn human(&self) -> String {
         let what = match (self.exit, self.reason.as_str()) {
             (EXIT_USAGE, _) => "usage",
@@ -71,45 +69,26 @@ impl CliError {
         format!("{what}: {}", self.text)
     }
 
-    /// For machines.
+    /// Formats the error for `--json`.
     pub fn json(&self) -> Value {
         json!({"error": {"reason": self.reason, "text": self.text, "metadata": self.metadata}})
     }
 }
 
-/// `google.rpc.Status`, as far as it is read here.
-#[derive(Clone, PartialEq, Message)]
-struct RpcStatus {
-    #[prost(message, repeated, tag = "3")]
-    details: Vec<prost_types::Any>,
-}
-
-/// `google.rpc.ErrorInfo`.
-#[derive(Clone, PartialEq, Message)]
-pub struct ErrorInfo {
-    /// Stable upper-case name.
-    #[prost(string, tag = "1")]
-    pub reason: String,
-    /// The numbers.
-    #[prost(map = "string, string", tag = "3")]
-    pub metadata: std::collections::HashMap<String, String>,
-}
-
-/// The `ErrorInfo` of an answer; `None` when it is not a node's answer but the transport's.
+/// Returns the `ErrorInfo` that a node attaches to its errors, or `None` if the error came from the
+/// transport.
 pub fn error_info(status: &Status) -> Option<ErrorInfo> {
-    let whole = RpcStatus::decode(status.details()).ok()?;
-    let info = whole.details.iter().find(|d| d.type_url.ends_with("/google.rpc.ErrorInfo"))?;
-    ErrorInfo::decode(info.value.as_slice()).ok()
+    status.get_details_error_info()
 }
 
-/// Whether it is the transport that failed: nobody there, or the connection broke.
+/// Returns whether the transport failed: the node was unreachable or the connection broke.
 pub fn is_transport(status: &Status) -> bool {
     let codes = [Code::Unavailable, Code::Cancelled, Code::Unknown, Code::DeadlineExceeded];
-    // What a node says has a reason; what came over the wire has no source.
+    // A node's errors have a reason. Only errors raised on this side have a source.
     error_info(status).is_none() && (codes.contains(&status.code()) || status.source().is_some())
 }
 
-/// Why the transport failed, from the deepest cause up.
+/// Describes the root cause of a transport failure.
 pub fn transport_text(status: &Status) -> String {
     let mut cause = status.source();
     let mut text = status.message().to_owned();
@@ -120,31 +99,32 @@ pub fn transport_text(status: &Status) -> String {
     explain_tls(text)
 }
 
-/// TLS libraries speak to programmers; this speaks to whoever has to fetch a new certificate.
+/// Prefixes an error from the TLS or HTTP/2 library with what it means for the user.
 fn explain_tls(text: String) -> String {
-    // A node that refuses a certificate ends the connection; its alert may or may not come through before that.
-    let ended = "it ended the connection: with TLS, does it accept your certificate? without, does it want TLS \
-                 (--tls-ca, --tls-cert and --tls-key)?";
-    for (mark, meaning) in [
+    // A node that rejects a certificate closes the connection, and its TLS alert does not always arrive
+    // first.
+    let closed = "the node closed the connection; check that it accepts your certificate, or whether it \
+         requires TLS (--tls-ca, --tls-cert and --tls-key)";
+    for (pattern, meaning) in [
         ("CertificateExpired", "your certificate has expired"),
-        ("UnknownIssuer", "its certificate comes from another authority than --tls-ca"),
-        ("BadSignature", "its certificate comes from another authority than --tls-ca"),
-        ("Expired", "its certificate has expired"),
-        ("certificate expired", "its certificate has expired"),
-        ("NotValidYet", "its certificate is not valid yet; are the clocks right?"),
-        ("NotValidForName", "its certificate bears another name; see --tls-name"),
-        ("CertificateRequired", "it wants a certificate of yours: --tls-cert and --tls-key"),
-        ("UnknownCA", "your certificate comes from an authority it does not know"),
-        ("DecryptError", "your certificate comes from an authority it does not know"),
-        ("alert: BadCertificate", "it does not accept your certificate"),
-        ("alert: CertificateUnknown", "it does not accept your certificate"),
-        ("InvalidContentType", "it does not speak TLS; leave --tls-ca out"),
-        ("connection closed", ended),
-        ("http2 error", ended),
-        ("broken pipe", ended),
-        ("reset by peer", ended),
+        ("UnknownIssuer", "the node's certificate was not signed by the CA in --tls-ca"),
+        ("BadSignature", "the node's certificate was not signed by the CA in --tls-ca"),
+        ("Expired", "the node's certificate has expired"),
+        ("certificate expired", "the node's certificate has expired"),
+        ("NotValidYet", "the node's certificate is not valid yet; check the clocks"),
+        ("NotValidForName", "the node's certificate is for another name; see --tls-name"),
+        ("CertificateRequired", "the node requires a client certificate; pass --tls-cert and --tls-key"),
+        ("UnknownCA", "the node does not trust the CA that signed your certificate"),
+        ("DecryptError", "the node does not trust the CA that signed your certificate"),
+        ("alert: BadCertificate", "the node does not accept your certificate"),
+        ("alert: CertificateUnknown", "the node does not accept your certificate"),
+        ("InvalidContentType", "the node does not use TLS; omit --tls-ca"),
+        ("connection closed", closed),
+        ("http2 error", closed),
+        ("broken pipe", closed),
+        ("reset by peer", closed),
     ] {
-        if text.contains(mark) {
+        if text.contains(pattern) {
             return format!("{meaning} ({text})");
         }
     }
@@ -155,14 +135,15 @@ fn explain_tls(text: String) -> String {
 mod tests {
     use super::*;
 
-    /// Which of these a client without TLS meets depends on who is faster, the client's write or the node's alert.
+    /// A client without TLS gets any of these errors, depending on whether its write or the node's alert
+    /// comes first.
     #[test]
-    fn whoever_is_cut_off_is_told_of_the_tls_options() {
+    fn a_closed_connection_suggests_the_tls_options() {
         for text in
             ["stream closed because of a broken pipe", "connection closed", "connection reset by peer"]
         {
-            let told = explain_tls(text.to_owned());
-            assert!(told.contains("--tls-ca") && told.contains("certificate"), "{told}");
+            let message = explain_tls(text.to_owned());
+            assert!(message.contains("--tls-ca") && message.contains("certificate"), "{message}");
         }
     }
 }

@@ -1,24 +1,23 @@
-//! What may have come of a request whose answer did not come.
+//! Decides whether a request may be retried when no response arrived.
 
 use tonic::{Code, Status};
 
 use super::error::{CliError, EXIT_FAILED, error_info, is_transport};
 use crate::proto::{Effect, Rpc};
 
-/// Whether a request may be sent again.
+/// Whether a request is safe to send again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It reads: whoever answers will do.
+    /// A read, which any node may serve.
     Reads,
-    /// It changes something once, however often it is sent: its request id says that it is the same.
+    /// A write whose request id ensures that it is applied only once.
     ChangesOnce,
-    /// It changes the group of nodes each time: it goes to one node, and once.
+    /// A write without a request id, such as a change of the Raft membership. It must be sent only once.
     ChangesAgain,
 }
 
-/// A request of the API.
+/// A request message of the API.
 pub trait Asked: Clone {
-    /// Whether it may be sent again.
     const FATE: Fate;
 }
 
@@ -30,27 +29,28 @@ impl<R: Rpc> Asked for R {
     };
 }
 
-/// Whether the time was up, here or on the node, before the answer came.
+/// Returns whether the request timed out, in the client or on the node.
 pub fn is_late(status: &Status) -> bool {
-    let told = error_info(status).map(|info| info.reason);
-    match told.as_deref() {
+    let reported = error_info(status).map(|info| info.reason);
+    match reported.as_deref() {
         Some(reason) => reason == "FATE_UNKNOWN",
         None => status.code() == Code::DeadlineExceeded || status.message().contains("Timeout expired"),
     }
 }
 
-/// Whether a request that ended so may have been done: too late, or broken off where it may not be sent again.
-pub fn is_unknown(status: &Status, fate: Fate) -> bool {
-    is_late(status) || fate == Fate::ChangesAgain && is_transport(status)
+/// Returns whether a write's outcome must be reported as unknown: it timed out, or the connection broke and
+/// it cannot be resent.
+pub fn is_unknown(status: &Status, safety: Fate) -> bool {
+    is_late(status) || safety == Fate::ChangesAgain && is_transport(status)
 }
 
-/// What is told of a change that may have been made or not.
-pub fn unknown(fate: Fate, node: &str, why: &str, request_id: &str) -> CliError {
-    let again = match fate {
-        Fate::ChangesAgain => "look at `quorate nodes status` before you ask again".to_owned(),
-        _ => format!("ask again with --request-id {request_id}, and it is not done twice"),
+/// Returns the error for a write that may or may not have been applied.
+pub fn unknown(safety: Fate, node: &str, cause: &str, request_id: &str) -> CliError {
+    let advice = match safety {
+        Fate::ChangesAgain => "Check `quorate nodes status` before you retry".to_owned(),
+        _ => format!("Retry with --request-id {request_id}, which prevents it from being applied twice"),
     };
-    let text = format!("{node}: {why}; it may have been done or not: {again}");
+    let text = format!("{node}: {cause}; the change may or may not have been applied. {advice}");
     CliError::new(EXIT_FAILED, "FATE_UNKNOWN", text)
 }
 
@@ -59,15 +59,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_answer_is_unknown_and_says_how_to_ask_again() {
+    fn a_timeout_is_an_unknown_outcome_and_says_how_to_retry() {
         let late = Status::deadline_exceeded("no answer in time");
         let broken = Status::unavailable("connection reset");
         assert!(is_unknown(&late, Fate::ChangesOnce) && is_unknown(&late, Fate::ChangesAgain));
-        // Sent again with its id it is the same change; without one it would be another.
+        // A write with a request id can be resent after a broken connection; any other write cannot.
         assert!(!is_unknown(&broken, Fate::ChangesOnce) && is_unknown(&broken, Fate::ChangesAgain));
-        let told = unknown(Fate::ChangesOnce, "db1:7102", "no answer within 5000 ms", "r7").human();
-        assert!(told.starts_with("unknown: db1:7102") && told.contains("--request-id r7"), "{told}");
-        let told = unknown(Fate::ChangesAgain, "db1:7102", "it broke", "r7").human();
-        assert!(told.contains("nodes status") && !told.contains("r7"), "{told}");
+        let message = unknown(Fate::ChangesOnce, "db1:7102", "no answer within 5000 ms", "r7").human();
+        assert!(message.starts_with("unknown: db1:7102") && message.contains("--request-id r7"), "{message}");
+        let message = unknown(Fate::ChangesAgain, "db1:7102", "it broke", "r7").human();
+        assert!(message.contains("nodes status") && !message.contains("r7"), "{message}");
     }
 }

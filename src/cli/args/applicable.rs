@@ -4,7 +4,7 @@ use clap::{ArgMatches, parser::ValueSource};
 
 use super::{ArrangeVerb, Cli, NodesVerb, Switch, Verb};
 
-/// The ids and spellings of the flags that say how to reach a running node.
+/// The ids and spellings of the flags for connecting to a running node.
 const CONNECTION_FLAGS: [(&str, &str); 10] = [
     ("endpoints", "--endpoint"),
     ("tls_ca", "--tls-ca"),

@@ -1,293 +1,290 @@
-//! Verbs that change who replicates from whom.
+//! Subcommands that change the replication topology or a server's settings.
 
 use clap::{ArgGroup, Args, Subcommand};
 
 use crate::cli::duration::{Span, span, span_or_none};
 
-/// One wish each.
+/// Subcommands that change the replication topology or a server's settings.
 #[derive(Debug, Subcommand)]
 pub enum ArrangeVerb {
-    /// Move replicas below another server, or up beside their source. All of them, or none.
+    /// Move replicas to another source.
     #[command(
         group = ArgGroup::new("who").required(true).args(["servers", "replicas_of"]),
         group = ArgGroup::new("where").required(true).args(["below", "up"]),
-        after_help = "Examples:\n  quorate move db3.example:3306 db4.example:3306 --below db2.example:3306 --dry-run\n  quorate move --replicas-of db2.example:3306 --below db5.example:3306 --matching 'db-eu-*'\n  quorate move db3.example:3306 --up"
+        after_help = "If one replica cannot be moved, all moves are rolled back."
     )]
     Move {
-        /// Which.
+        /// Replicas to move.
         #[arg(value_name = "SERVER")]
         servers: Vec<String>,
-        /// All replicas of this one.
+        /// Move all replicas of this server.
         #[arg(long, value_name = "SERVER", conflicts_with = "up")]
         replicas_of: Option<String>,
-        /// Only those whose HOST:PORT is like this; * stands for anything.
+        /// With --replicas-of: only those whose HOST:PORT matches; * is a wildcard.
         #[arg(long, value_name = "PATTERN", requires = "replicas_of")]
         matching: Option<String>,
-        /// Their new source.
+        /// New source of the replicas.
         #[arg(long, value_name = "SERVER")]
         below: Option<String>,
-        /// Beside the source that they have now.
+        /// Move the replicas one level up, beside their current source.
         #[arg(long)]
         up: bool,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Put the best replica of a server above its others.
+    /// Make a server's best replica the source of its others.
     Regroup {
-        /// Whose replicas.
+        /// Server whose replicas are regrouped.
         server: String,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Let a server and its source, which is not the primary, change places.
+    /// Swap a replica with its intermediate source.
     Swap {
-        /// Which.
+        /// Replica to move up; its source must not be the primary.
         server: String,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
     /// Let the primary replicate from one of its replicas, too (co-primaries). Only the primary takes writes.
     Pair {
-        /// Which replica.
+        /// Replica that the primary will also replicate from; only the primary stays writable.
         server: String,
-        /// End it: the primary replicates from nobody.
+        /// End the pairing: the primary stops replicating.
         #[arg(long)]
         end: bool,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Make the tree what a file says: as `quorate topology` prints it, with lines moved.
+    /// Rearrange a cluster to match an edited topology tree.
     #[command(
         group = ArgGroup::new("tree").required(true).args(["file", "edit"]),
-        after_help = "What stands in [] is not read; who is not named stays. The difference is shown before anything is done.\nExamples:\n  quorate arrange orders --edit\n  quorate topology orders > tree; vi tree; quorate arrange orders tree --dry-run"
+        after_help = "The tree has the format that `quorate topology` prints. Text in [] is ignored, and \
+             servers that are not listed stay where they are. The changes are shown before they are \
+             applied."
     )]
     Arrange {
-        /// Which cluster.
+        /// Cluster to rearrange.
         cluster: String,
-        /// File with the wished tree; - for the standard input.
+        /// File with the desired tree, or - for standard input.
         file: Option<String>,
-        /// Change the present tree in your editor ($VISUAL, $EDITOR).
+        /// Edit the current tree in $VISUAL or $EDITOR.
         #[arg(long)]
         edit: bool,
-        /// Do not ask before it is done.
+        /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Take servers out for work: a primary is switched over, their replicas go beside them, nobody promotes them.
+    /// Take servers out of service for maintenance.
     #[command(
-        after_help = "Example:\n  quorate drain db2.example:3306 --for 1h --why 'kernel upgrade, T-77'\n  quorate return db2.example:3306"
+        after_help = "Switches over if one of the servers is the primary, moves their replicas to another \
+             source, puts them in downtime and excludes them from promotion. `quorate return` \
+             reverses this."
     )]
     Drain {
-        /// Which; all of one cluster.
+        /// Servers to drain (all in one cluster).
         #[arg(value_name = "SERVER", required = true)]
         servers: Vec<String>,
-        /// How it is done.
         #[command(flatten)]
         work: WorkArgs,
     },
-    /// End what `drain` began: the replicas come back, downtime and promotion rule end.
+    /// Return drained servers to service.
     Return {
-        /// Which.
+        /// Drained servers; their replicas move back, and their downtime and promotion rule end.
         #[arg(value_name = "SERVER", required_unless_present = "datacenter")]
         servers: Vec<String>,
-        /// All servers of this datacenter.
+        /// Return all servers in this datacenter.
         #[arg(long, value_name = "DC", conflicts_with = "servers")]
         datacenter: Option<String>,
         /// Show what would be moved; change nothing.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Drain all servers of a datacenter (policy `datacenters`), one cluster after the other.
+    /// Drain every server in a datacenter.
     #[command(
-        after_help = "Example:\n  quorate evacuate --datacenter dc1 --for 4h --why 'power, T-78'\n  quorate return --datacenter dc1"
+        after_help = "Clusters are drained one at a time. The policy key `datacenters` assigns servers to \
+             datacenters."
     )]
     Evacuate {
-        /// Which.
+        /// Datacenter to evacuate.
         #[arg(long, value_name = "DC")]
         datacenter: String,
-        /// How it is done.
         #[command(flatten)]
         work: WorkArgs,
     },
-    /// Let servers apply all that they received and replicate from nobody, until `attach`.
+    /// Disconnect replicas from their source.
     Detach {
-        /// Which.
+        /// Replicas to detach; each first applies everything that it has received.
         #[arg(value_name = "SERVER", required = true)]
         servers: Vec<String>,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Let detached servers follow their old source again.
+    /// Reconnect detached replicas to their former source.
     Attach {
-        /// Which.
+        /// Detached servers to reattach.
         #[arg(value_name = "SERVER", required = true)]
         servers: Vec<String>,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Start, stop, restart or mend replication on one server.
+    /// Start, stop, restart or repair replication.
     #[command(
-        after_help = "A stopped replica has applied all that it received. Refused where commits of a semi-sync primary would wait."
+        after_help = "A replica applies everything that it has received before it stops. The command is \
+             refused if it would make commits on a semi-sync primary wait."
     )]
     Replica {
-        /// What.
+        /// What to do with the replication threads.
         #[arg(value_enum)]
         what: Threads,
-        /// Where.
+        /// Replica to act on.
         server: String,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Let commits of a cluster wait until replicas have received them, or not.
+    /// Enable or disable semi-synchronous replication.
     #[command(
-        after_help = "`on` enables the replica side on every direct replica, which restarts its IO thread, and then the source side on the primary. It raises the timeout to its maximum (49 days), makes commits wait even while no replica is connected, and sets the wait point to AFTER_SYNC. Quorate restores these settings after restarts and failovers. On MySQL it also persists them, with read_only and super_read_only, for the next start of every member, if its account has PERSIST_RO_VARIABLES_ADMIN.\n\nExamples:\n  quorate semi-sync on orders --acks 2\n  quorate semi-sync off orders"
+        after_help = "`on` enables the replica side on every direct replica, which restarts its IO thread, \
+             and then the source side on the primary. It raises the timeout to its maximum (49 days), \
+             makes commits wait even while no replica is connected, and sets the wait point to \
+             AFTER_SYNC. Quorate restores these settings after restarts and failovers. On MySQL it \
+             also persists them, with read_only and super_read_only, for the next start of every \
+             member, if its account has PERSIST_RO_VARIABLES_ADMIN."
     )]
     SemiSync {
-        /// On or off.
+        /// Whether commits wait for replicas to acknowledge them.
         #[arg(value_enum)]
         switch: Switch,
-        /// Which cluster.
+        /// Cluster to configure.
         cluster: String,
-        /// How many replicas.
+        /// Number of replicas that must acknowledge each commit.
         #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
         acks: u32,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Have a server refuse clients' writes, or take them.
+    /// Make a server read-only or writable.
     ReadOnly {
-        /// On or off.
+        /// `on` for read-only, `off` for writable.
         #[arg(value_enum)]
         switch: Switch,
-        /// Which.
+        /// Server to change.
         server: String,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Let a replica apply what comes some time late; 0s ends that.
+    /// Set a replica's replication delay.
     Delay {
-        /// Which.
+        /// Replica to delay.
         server: String,
-        /// How late.
+        /// Delay, such as 1h; 0s removes it.
         #[arg(value_name = "TIME", value_parser = span_or_none)]
         late: Span,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Begin a new binlog on a server.
+    /// Rotate a server's binlog.
     FlushLogs {
-        /// Which.
+        /// Server on which to start a new binlog file.
         server: String,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Delete binlogs of a server that none of its replicas needs.
+    /// Delete binlogs that no replica needs.
     #[command(
-        after_help = "Needs a grant that Quorate's account has not by itself: BINLOG_ADMIN on MySQL, BINLOG ADMIN on MariaDB."
+        after_help = "Quorate's account needs an extra grant for this: BINLOG_ADMIN on MySQL, BINLOG ADMIN on \
+             MariaDB."
     )]
     PurgeLogs {
-        /// Which.
+        /// Server whose binlogs are deleted.
         server: String,
-        /// The first that is kept; the oldest that a replica still reads if left out.
+        /// Oldest binlog to keep (default: the oldest that a replica still reads).
         #[arg(long, value_name = "BINLOG")]
         before: Option<String>,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// Show transactions that a server holds and the primary lacks.
+    /// Show or resolve transactions that the primary lacks.
     #[command(
-        after_help = "--adopt lets the primary commit empty transactions of these names (MySQL): nobody asks for them any more, and the\nserver may be promoted. What they wrote stays on that server alone. Names with a tag need the grant TRANSACTION_GTID_TAG."
+        after_help = "--adopt commits empty transactions with the errant GTIDs on the primary (MySQL only). \
+             No replica will request them afterwards, so the server can be promoted again. The rows \
+             that they changed remain on that server only. Tagged GTIDs need the grant \
+             TRANSACTION_GTID_TAG."
     )]
     Errant {
-        /// A server, or a cluster for all of its servers.
+        /// Server to inspect, or a cluster to inspect all of its servers.
         target: String,
-        /// Make those of this server known to the cluster, as empty ones.
+        /// Inject the server's errant GTIDs on the primary as empty transactions.
         #[arg(long)]
         adopt: bool,
-        /// Let this server forget their names instead. Its binlogs are deleted.
+        /// Remove the errant GTIDs from the server's executed set; this deletes its binlogs.
         #[arg(long, conflicts_with = "adopt")]
         rebuild: bool,
-        /// How it is done.
         #[command(flatten)]
         way: Way,
     },
-    /// List operations that moved or changed servers, newest first.
+    /// List topology and server changes, newest first.
     Operations {
-        /// Only of this cluster.
+        /// Show only this cluster's operations.
         cluster: Option<String>,
-        /// At most this many.
+        /// Maximum number of operations to list.
         #[arg(long, default_value_t = 20, value_name = "N")]
         limit: u32,
     },
 }
 
-/// What becomes of a replica's threads.
+/// An action on a replica's replication threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Threads {
-    /// They run.
+    /// Start the IO and SQL threads.
     Start,
-    /// They stand.
+    /// Stop the IO and SQL threads.
     Stop,
-    /// They begin anew.
+    /// Stop both threads and start them again.
     Restart,
-    /// They go on behind the transaction that could not be applied. What it changed is missing there from then on.
+    /// Skip the transaction that failed; the replica will lack its changes.
     Skip,
-    /// What was received and not applied is thrown away and received anew.
+    /// Discard the unapplied relay log and fetch it again.
     Reset,
-    /// They log in with the account of the nodes' files from now on, once the source has let that in.
+    /// Switch to the replication account in the nodes' configuration, if the source accepts it.
     RenewAccount,
 }
 
 /// On or off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Switch {
-    /// On.
     On,
-    /// Off.
     Off,
 }
 
-/// The work for which servers are taken out.
+/// Options of `drain` and `evacuate`.
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
 pub struct WorkArgs {
-    /// For how long they are in downtime, and not promoted, at most: 30m, 2h.
+    /// How long the servers stay in downtime and cannot be promoted, such as 30m or 2h.
     #[arg(long = "for", value_name = "TIME", value_parser = span)]
     pub for_: Span,
-    /// Why.
+    /// Reason, recorded in the audit log.
     #[arg(long)]
     pub why: String,
     /// Show what would be moved; change nothing.
     #[arg(long)]
     pub dry_run: bool,
-    /// Check to waive for the switchover, if the primary is among the servers.
+    /// Safety check to skip in the switchover, if the primary is drained.
     #[arg(long, value_enum, value_name = "RULE")]
     pub waive: Vec<super::SwitchoverWaive>,
 }
 
-/// How it is done.
+/// Flags shared by the subcommands that start an operation.
 #[derive(Debug, Clone, Copy, Args)]
 #[group(skip)]
 pub struct Way {
     /// Show the plan; change nothing.
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not wait for the end.
+    /// Return as soon as the operation has started.
     #[arg(long)]
     pub no_wait: bool,
 }

@@ -1,35 +1,36 @@
-//! Verbs that have verbs of their own: `policy` and `nodes`.
+//! The subcommands of `policy` and `nodes`.
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 
-/// Read or change the policy.
+/// Show or change the policy, which all nodes share.
 #[derive(Debug, Subcommand)]
 pub enum PolicyVerb {
-    /// Print it, or some keys of it.
+    /// Show policy values.
     Get {
-        /// Keys; all if left out.
+        /// Keys to show (default: all).
         keys: Vec<String>,
-        /// Only what differs from the defaults.
+        /// Show only values that differ from the defaults.
         #[arg(long)]
         changed: bool,
         /// Show the values in force for this cluster, and which of them it overrides.
         #[arg(long, value_name = "CLUSTER")]
         cluster: Option<String>,
     },
-    /// Change keys.
+    /// Change policy values.
     #[command(
-        after_help = "Values are JSON or plain words; keys that end in _ms or _s also take 30s, 5m, 1h.\nExamples:\n  quorate policy set block_for_ms=1h silence_ms=1500\n  quorate policy set drain_policy=next_candidate --dry-run\n  quorate policy set --cluster orders allow_known_loss=false"
+        after_help = "A value is JSON or a plain word. Keys that end in _ms or _s also accept durations such \
+             as 30s, 5m or 1h."
     )]
     Set {
-        /// KEY=VALUE.
+        /// Keys with their new values.
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<String>,
-        /// Refuse if the policy is not this version any more.
+        /// Refuse the change unless the policy still has this version.
         #[arg(long, value_name = "VERSION", default_value_t = 0, hide_default_value = true)]
         if_version: u64,
-        /// Only check.
+        /// Validate the change without making it.
         #[arg(long)]
         dry_run: bool,
         /// Override the keys for this cluster only.
@@ -37,87 +38,87 @@ pub enum PolicyVerb {
         cluster: Option<String>,
     },
     /// Reset keys to their defaults, or remove a cluster's overrides.
-    #[command(
-        after_help = "Examples:\n  quorate policy unset silence_ms\n  quorate policy unset --cluster orders allow_known_loss"
-    )]
     Unset {
         /// Keys to reset.
         #[arg(required = true)]
         keys: Vec<String>,
-        /// Check the change without making it.
+        /// Validate the change without making it.
         #[arg(long)]
         dry_run: bool,
-        /// Let this cluster follow the group's policy again.
+        /// Remove this cluster's overrides, so that the group's policy applies again.
         #[arg(long, value_name = "CLUSTER")]
         cluster: Option<String>,
     },
 }
 
-/// The nodes of the group.
+/// Create, inspect or change the Raft group.
 #[derive(Debug, Subcommand)]
 pub enum NodesVerb {
-    /// Make a new group: its first voters. Once, and never again.
+    /// Create a new group from its first voters.
     #[command(
-        after_help = "All nodes must run, each with an empty data directory.\nExample:\n  quorate nodes init 1=10.0.0.1:7101 2=10.0.1.1:7101 3=10.0.2.1:7101"
+        after_help = "Run this once per group. Every listed node must be running with an empty data directory."
     )]
     Init {
-        /// NUMBER=HOST:NODEPORT of each node.
+        /// Id and Raft address (the node port) of each node.
         #[arg(required = true, value_name = "ID=HOST:PORT")]
         nodes: Vec<String>,
     },
-    /// Who leads, who follows, who is missing.
+    /// Show the leader, the followers and unreachable nodes.
     Status,
-    /// Add a node as learner; it receives the log and does not vote.
+    /// Add a node as a learner, which does not vote.
     Add {
-        /// NUMBER=HOST:NODEPORT; a number that was never used.
+        /// Id and Raft address of the new node; the id must never have been used.
         #[arg(value_name = "ID=HOST:PORT")]
         node: String,
     },
-    /// Let a learner vote.
+    /// Promote a learner to a voter.
     MakeVoter {
-        /// Its number.
+        /// Id of the learner.
         id: u64,
     },
-    /// Remove a node for good.
+    /// Remove a node permanently.
     Remove {
-        /// Its number.
+        /// Id of the node to remove.
         id: u64,
     },
-    /// Put a new node in the place of a lost one.
+    /// Replace a lost node with a new one.
     Replace {
-        /// Number of the old one.
+        /// Id of the lost node.
         old: u64,
-        /// NUMBER=HOST:NODEPORT of the new one; a number that was never used.
+        /// Id and Raft address of the new node; the id must never have been used.
         #[arg(value_name = "ID=HOST:PORT")]
         node: String,
     },
-    /// Hand the leadership over.
+    /// Transfer leadership to another node.
     TransferLeader {
-        /// Number of the new leader; the best if left out.
+        /// Id of the new leader (default: the most suitable voter).
         to: Option<u64>,
     },
-    /// Write the replicated state to a file. Holds no secret.
+    /// Back up the replicated state, which contains no secrets.
     Backup {
-        /// File to write; must not exist.
+        /// File to write; it must not exist yet.
         file: PathBuf,
     },
-    /// Make a new one-node group out of a backup: the node is stopped, its data directory empty.
+    /// Create a new one-node group from a backup.
     Restore {
-        /// The node's file.
+        /// Configuration file of a stopped node whose data directory is empty.
         #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
         config: PathBuf,
-        /// The backup.
+        /// File written by `quorate nodes backup`.
         backup: PathBuf,
     },
-    /// The majority is lost for ever: make a new one-node group out of this stopped node's data.
+    /// Create a new one-node group from a surviving node's data.
     #[command(
-        after_help = "Whatever the lost nodes knew and this one did not is gone. Make sure that they never start again.\nAutomatic recoveries are disabled until `quorate recoveries-enabled on`."
+        after_help = "Use this only when the quorum is lost for good, and stop the surviving node first. Log \
+             entries that this node had not received are lost. Make sure that the lost nodes never \
+             start again, or two groups may manage the same servers. Automatic recoveries stay \
+             disabled until you run `quorate recoveries-enabled on`."
     )]
     Rebuild {
-        /// The node's file.
+        /// Configuration file of the surviving node.
         #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
         config: PathBuf,
-        /// Yes, the majority is lost for ever.
+        /// Confirm that a majority of the nodes is permanently lost.
         #[arg(long = "unsafe", required = true)]
         unsafe_: bool,
     },

@@ -1,37 +1,39 @@
-//! Verbs that take over from other tools.
+//! The subcommands of `import`.
 
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 
-/// From whom.
+/// Import clusters and settings from another tool.
 #[derive(Debug, Subcommand)]
 pub enum ImportVerb {
-    /// orchestrator's configuration, key by key, and its clusters with all that people set.
+    /// Import orchestrator's configuration, clusters and settings.
     #[command(
         group = ArgGroup::new("state").args(["api", "sqlite", "mysql"]),
-        after_help = "It begins with `recoveries-enabled observe`: orchestrator goes on, and `quorate observations` compares. To change over, stop\norchestrator's recoveries, then `quorate recoveries-enabled on`.\nExamples:\n  quorate import orchestrator --config /etc/orchestrator.conf.json --api http://orchestrator.example:3000 --dry-run\n  quorate import orchestrator --config orchestrator.conf.json --sqlite /var/lib/orchestrator/orchestrator.db"
+        after_help = "The import first puts Quorate in observe mode, so orchestrator stays in charge and \
+             `quorate observations` compares the two. To cut over, disable orchestrator's recoveries, \
+             then run `quorate recoveries-enabled on`."
     )]
     Orchestrator(ImportArgs),
 }
 
-/// Where everything is.
+/// The sources of an import from orchestrator.
 #[derive(Debug, Args)]
 #[group(skip)]
 pub struct ImportArgs {
-    /// Its configuration.
+    /// orchestrator's JSON configuration file.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Its HTTP API.
+    /// Read clusters and settings from orchestrator's HTTP API.
     #[arg(long, value_name = "URL")]
     pub api: Option<String>,
-    /// The SQLite file of one of its nodes, which is stopped.
+    /// Read them from the SQLite file of a stopped orchestrator node.
     #[arg(long, value_name = "FILE")]
     pub sqlite: Option<PathBuf>,
-    /// Its MySQL schema.
+    /// Read them from orchestrator's MySQL backend.
     #[arg(long, value_name = "USER:PASSWORD@HOST:PORT/SCHEMA")]
     pub mysql: Option<String>,
-    /// Only tell what would be taken over.
+    /// Show what would be imported; change nothing.
     #[arg(long)]
     pub dry_run: bool,
 }

@@ -1,4 +1,4 @@
-//! Words that options and arguments take.
+//! The enumerated values of options and arguments.
 
 use clap::ValueEnum;
 
@@ -8,56 +8,56 @@ pub enum Color {
     /// On a terminal, unless NO_COLOR is set.
     #[default]
     Auto,
-    /// Always.
     Always,
-    /// Never.
     Never,
 }
 
-/// Rule that an operator waives.
+/// A safety check that an operator skips in a forced failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Waive {
-    /// Although a block stands since the last recovery.
+    /// Proceed during the cooldown (block) that follows a recovery.
     Block,
-    /// Although recoveries are disabled, or in downtime or maintenance.
+    /// Proceed although recoveries are disabled or suspended by a downtime or maintenance.
     Disabled,
-    /// Without a majority's verdict: the primary may be alive, it is fenced first, or nothing is done.
+    /// Proceed without a quorum that agrees on the failure; a live primary is fenced first, or the failover
+    /// aborts.
     Verdict,
-    /// Accept that transactions are lost.
+    /// Accept the loss of transactions.
     Loss,
 }
 
-/// Check of a switchover that an operator waives.
+/// A safety check that an operator skips in a switchover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum SwitchoverWaive {
-    /// Although a prepared XA transaction exists: its coordinator could still commit it on the old primary.
+    /// Proceed despite a prepared XA transaction, which its coordinator could still commit on the old
+    /// primary.
     PreparedXa,
 }
 
-/// Preference as candidate.
+/// A server's promotion preference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Rule {
-    /// Chosen before every other where it is complete enough.
+    /// Choose it before all others, if it is sufficiently up to date.
     Must,
-    /// Chosen before neutral ones.
+    /// Choose it before neutral servers.
     Prefer,
     /// No preference.
     Neutral,
-    /// Chosen only when nobody else is there.
+    /// Choose it only if there is no other candidate.
     #[value(alias = "prefer_not")]
     PreferNot,
-    /// Never chosen.
+    /// Never promote it.
     #[value(alias = "must_not")]
     MustNot,
 }
 
-/// On or off.
+/// The mode of automatic recoveries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum OnOff {
-    /// Allow.
+    /// Recover automatically.
     On,
-    /// Forbid.
+    /// Do not recover automatically.
     Off,
-    /// Forbid, and record what would have been done.
+    /// Do not recover automatically, but record what would have been done.
     Observe,
 }
