@@ -83,7 +83,7 @@ fn one(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> parts::Jo
             let to = addresses.name(to);
             let from = from.as_ref().map(|from| addresses.name(from)).unwrap_or_default();
             let undone_by = match from.as_str() {
-                "detach it again" => "replicate from nobody again".to_owned(),
+                "" => "detach it again".to_owned(),
                 from => format!("replicate from {from} again"),
             };
             parts::Job { text: format!("replicate from {to}"), undone_by, from, to, ..base }

@@ -13,7 +13,7 @@ pub fn reach(local: (u64, Vec<pb::Member>), remote: BTreeMap<u64, Vec<pb::Member
     let probe_result = |member: &pb::Member, node: u64| {
         let view = views.get(&node)?.iter().find(|view| view.server == member.server)?;
         let answers = view.last_attempt == "answered";
-        let how = if view.last_attempt.is_empty() { "not asked yet" } else { &view.last_attempt };
+        let how = if view.last_attempt.is_empty() { "not probed yet" } else { &view.last_attempt };
         Some(pb::ReachedBy { node, answers, how: how.to_owned() })
     };
     let row = |member: pb::Member| {
