@@ -1,7 +1,7 @@
-//! Service `Events`: the audit trail as a stream that resumes from a log index.
+//! The `Events` service: the audit log as a stream that can resume from a log index.
 //!
-//! A watcher reads from the applied state, not from a queue of its own: nothing is kept for one that reads slowly. It lags,
-//! and is told so where what it has not seen is not kept any more.
+//! A watcher reads from the applied state and has no queue of its own, so a slow client costs no memory. It
+//! falls behind, and gets an error once events that it has not seen have been discarded.
 
 use std::{pin::Pin, time::Duration};
 
@@ -22,21 +22,20 @@ use crate::{
     proto::v1::{self as pb, events_client::EventsClient, events_server},
 };
 
-/// Events of one batch, unless one index has more.
+/// The maximum number of events in a batch. The events of one log index are never split, so a batch can be
+/// larger.
 const BATCH_EVENTS: usize = 64;
-/// A bookmark is sent after this long without an event.
+/// An empty batch with the current position is sent after this long without an event.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(10);
-/// Most events of one list.
+/// The maximum number of events in one list.
 const LIST_MAX: u32 = 10_000;
-/// Most kinds of one filter, and the longest name of one.
+/// The maximum number of event kinds in a filter, and the maximum length of each.
 const KINDS_MAX: usize = 64;
 const KIND_MAX: usize = 64;
-/// The most bytes of cluster names that one proxy may register.
+/// The maximum total size of the cluster names that one proxy may register.
 const HOLD_NAMES_BYTES_MAX: usize = 64 << 10;
 
-/// The service.
 pub struct Events {
-    /// Where its calls arrive.
     pub dispatcher: Dispatcher,
 }
 
@@ -52,7 +51,7 @@ service!(Events: events_server::Events, EventsClient<crate::api::backend::Leader
     ) -> Result<Response<Self::WatchEventsStream>, Status> {
         let input = request.into_inner();
         if input.only_new && input.from_index != 0 {
-            return Err(bad_field("from_index", "must be 0 together with only_new"));
+            return Err(bad_field("from_index", "must be 0 when `only_new` is set"));
         }
         let filter = self.dispatcher.look(|state| Filter::read(state, input.filter.as_ref()))?;
         let from = match input.only_new {
@@ -109,7 +108,7 @@ async fn list_events(dispatcher: Dispatcher, input: pb::ListEventsRequest) -> Re
     })
 }
 
-/// What a watcher wants to see.
+/// Selects the events that a client has asked for.
 struct Filter {
     cluster: Option<ClusterId>,
     kinds: Vec<String>,
@@ -119,14 +118,17 @@ impl Filter {
     fn read(state: &State, filter: Option<&pb::EventFilter>) -> Result<Self, Status> {
         let Some(filter) = filter else { return Ok(Self { cluster: None, kinds: vec![] }) };
         if filter.kinds.len() > KINDS_MAX || filter.kinds.iter().any(|kind| kind.len() > KIND_MAX) {
-            return Err(bad_field("filter.kinds", format!("at most {KINDS_MAX}, of {KIND_MAX} characters")));
+            return Err(bad_field(
+                "filter.kinds",
+                format!("at most {KINDS_MAX} kinds of at most {KIND_MAX} characters each"),
+            ));
         }
         let is_unknown = |kind: &&String| serde_json::from_value::<EventKind>(kind.as_str().into()).is_err();
         if let Some(kind) = filter.kinds.iter().find(is_unknown) {
             let near = near(kind, EventKind::ALL.iter().map(|kind| kind.name()));
             let hint =
                 if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
-            return Err(bad_field("filter.kinds", format!("no kind of event is called {kind:?}{hint}")));
+            return Err(bad_field("filter.kinds", format!("unknown event kind {kind:?}{hint}")));
         }
         let cluster = match filter.cluster.is_empty() {
             true => None,
@@ -141,7 +143,8 @@ impl Filter {
     }
 }
 
-/// Events from an index on, in whole indexes. `applied` was read before the state, so that nothing up to it is missing.
+/// Returns the events from log index `from`, without splitting the events of one index. The caller must read
+/// `applied` before the state, so that no event up to that index is missing.
 fn batch(
     state: &State,
     filter: &Filter,
@@ -166,7 +169,8 @@ fn batch(
     Ok(pb::EventBatch { events, next_index })
 }
 
-/// A cursor older than the oldest event kept may have missed something; 0 asks for no more than what is kept.
+/// Fails if events after the cursor may have been discarded. A cursor of 0 means the oldest event that is
+/// still kept.
 fn check_kept(state: &State, from: u64) -> Result<(), Status> {
     let Some(oldest) = state.audit.front() else { return Ok(()) };
     let trimmed = state.audit.len() as u64 >= state.policy.audit_keep;
@@ -174,7 +178,8 @@ fn check_kept(state: &State, from: u64) -> Result<(), Status> {
         return Ok(());
     }
     let text = format!(
-        "events from index {from} on are not kept any more, the oldest is of index {}; read the state anew and watch from there",
+        "events from index {from} have been discarded, and the oldest remaining index is {}; read \
+         the current state again and watch from there",
         oldest.index
     );
     Err(status(
@@ -203,22 +208,23 @@ fn event(state: &State, entry: &AuditEntry) -> pb::Event {
     }
 }
 
-/// One who watches. It is asked for the next batch when its client takes one, and reads from the applied state then.
+/// The state of one event stream. It reads the next batch from the applied state only when the client is
+/// ready for it.
 struct Watcher {
     dispatcher: Dispatcher,
     filter: Filter,
-    /// The first index that it has not seen.
+    /// The first log index that the client has not seen.
     from: u64,
     applied: watch::Receiver<u64>,
-    /// Everything that is applied was looked through.
+    /// All applied entries have been examined.
     caught_up: bool,
-    /// A batch without events is not worth sending.
+    /// The next batch is skipped if it has no events.
     silent: bool,
     over: bool,
 }
 
 impl Watcher {
-    /// The next batch; nothing more after an error.
+    /// Returns the next batch. The stream ends after an error.
     async fn next(&mut self) -> Option<Result<pb::EventBatch, Status>> {
         while !self.over {
             if self.caught_up && !self.wait().await {
@@ -244,7 +250,7 @@ impl Watcher {
         None
     }
 
-    /// For news, or for the time of a bookmark. Whether there is anything to come.
+    /// Waits for a new log entry, or until a bookmark is due. Returns `false` if the node is shutting down.
     async fn wait(&mut self) -> bool {
         match timeout(BOOKMARK_EVERY, self.applied.changed()).await {
             Ok(changed) => {

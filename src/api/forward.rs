@@ -1,5 +1,5 @@
-//! Generates the tonic side of a service: each unary method goes through the dispatcher, which answers it with a function
-//! of this module or passes the same typed call on to the leader.
+//! Generates the tonic implementation of a service. Each unary method goes through the dispatcher, which
+//! either calls the function of the same name in the service's module or forwards the call to the leader.
 
 macro_rules! service {
     ($service:ident: $trait:path, $client:path {

@@ -1,5 +1,5 @@
-//! How much is asked of this node at once. One request too many is refused before its message is read, with the reason
-//! `OVERLOADED`: what is being answered is answered, and memory stays bounded.
+//! Limits the number of concurrent requests. A request over the limit is refused with the reason `OVERLOADED`
+//! before its message is read, so that running requests finish and memory stays bounded.
 
 use std::{
     collections::HashMap,
@@ -31,34 +31,35 @@ use super::{
 };
 use crate::proto::{Rpc as _, v1 as pb};
 
-/// Requests that are answered at once.
+/// The maximum number of concurrent short requests.
 const AT_ONCE: usize = 256;
-/// What one client's connection may have of them: with at least so many places left, so many requests. Whoever asks one
-/// thing at a time finds a place beside those who ask as much as they can.
+/// The share of one client connection, as pairs of (free permits at least, concurrent requests at most). The
+/// share shrinks as the node fills up, so that a client with one request at a time is served even while
+/// others flood the node.
 const OF_ONE_CLIENT: [(usize, usize); 3] = [(128, 64), (64, 8), (0, 1)];
-/// Of another node's connection: it asks for many.
+/// The share of another node's connection, which carries the calls of many clients.
 const OF_ONE_NODE: [(usize, usize); 1] = [(0, AT_ONCE)];
-/// Backups at once: each is a copy of the whole state.
+/// The maximum number of concurrent backups. Each holds a copy of the whole state.
 const BACKUPS: usize = 2;
-/// Within this a request must have arrived whole.
+/// The time within which a request must have arrived completely.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(10);
-/// Within this an answer must have been taken; a backup.
+/// The time within which the client must have read a response or a backup.
 const TAKEN_WITHIN: Duration = Duration::from_secs(60);
 const BACKUP_WITHIN: Duration = Duration::from_secs(300);
-/// When one who was refused may try again, milliseconds.
+/// The delay after which a refused client is told to retry.
 const AGAIN_MS: u64 = 500;
 
 /// The methods that keep their connection for as long as the client likes.
 const STREAMS: [&str; 2] = [pb::WatchEventsRequest::PATH, pb::WatchHoldsRequest::PATH];
 
-/// What kind of call it is, by its path.
+/// The class of a call. Each class has its own limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Asked and answered.
+    /// An ordinary request with a prompt response.
     Short,
-    /// Lasts as long as its client likes, or as something it waits for.
+    /// A stream or a long poll.
     Lasting,
-    /// The whole state, in pieces.
+    /// A stream of the whole state.
     Backup,
 }
 
@@ -85,7 +86,7 @@ impl Kind {
     }
 }
 
-/// Places for requests.
+/// The permits for concurrent requests.
 #[derive(Clone)]
 pub struct Places {
     short: Arc<Semaphore>,
@@ -93,11 +94,11 @@ pub struct Places {
     backups: Arc<Semaphore>,
     most_lasting: usize,
     of_one: &'static [(usize, usize)],
-    /// Short ones, by connection.
+    /// The number of running short requests of each connection.
     by_connection: Arc<Mutex<HashMap<SocketAddr, usize>>>,
 }
 
-/// A place that is taken; given back when it is dropped.
+/// The permit of one request. It is released when dropped.
 struct Place {
     _permit: OwnedSemaphorePermit,
     of: Option<(Places, SocketAddr)>,
@@ -118,12 +119,12 @@ impl Drop for Place {
 }
 
 impl Places {
-    /// For clients: `lasting` streams and waits.
-    pub fn of_clients(lasting: usize) -> Self {
-        Self::new(lasting, &OF_ONE_CLIENT)
+    /// Returns the permits of the client port, which allows `max_long_running` streams and long polls.
+    pub fn of_clients(max_long_running: usize) -> Self {
+        Self::new(max_long_running, &OF_ONE_CLIENT)
     }
 
-    /// For calls that other nodes pass on, each over one connection.
+    /// Returns the permits for calls that other nodes forward, each over one connection.
     pub fn of_nodes() -> Self {
         Self::new(AT_ONCE, &OF_ONE_NODE)
     }
@@ -140,19 +141,20 @@ impl Places {
     }
 
     fn take(&self, kind: Kind, from: Option<SocketAddr>) -> Result<Place, Status> {
-        let (places, most, what) = match kind {
+        let (semaphore, max, what) = match kind {
             Kind::Short => (&self.short, AT_ONCE, "requests"),
             Kind::Lasting => (&self.lasting, self.most_lasting, "streams and waits"),
             Kind::Backup => (&self.backups, BACKUPS, "backups"),
         };
         let permit =
-            places.clone().try_acquire_owned().map_err(|_| overloaded(most, what, "on this node"))?;
+            semaphore.clone().try_acquire_owned().map_err(|_| overloaded(max, what, "on this node"))?;
         let from = from.filter(|_| kind == Kind::Short);
         if let Some(from) = from {
             let mut by_connection = self.by_connection.lock().unwrap_or_else(PoisonError::into_inner);
             let count = by_connection.entry(from).or_default();
-            let left = self.short.available_permits();
-            let of_one = self.of_one.iter().find(|(least, _)| left >= *least).map_or(1, |(_, most)| *most);
+            let free = self.short.available_permits();
+            let of_one =
+                self.of_one.iter().find(|(min_free, _)| free >= *min_free).map_or(1, |(_, max)| *max);
             if *count >= of_one {
                 return Err(overloaded(of_one, what, "on this connection"));
             }
@@ -162,24 +164,24 @@ impl Places {
     }
 }
 
-/// Returns the error for one request too many.
-pub fn overloaded(most: usize, what: &str, place: &str) -> Status {
-    let text = format!("no more than {most} {what} at once {place} now; nothing was done, try again");
+/// Returns the error for a request that exceeds a limit.
+pub fn overloaded(most: usize, what: &str, scope: &str) -> Status {
+    let text = format!("too many concurrent {what} {scope} (limit: {most}); nothing was done, try again");
     status(Code::ResourceExhausted, "OVERLOADED", text, vec![("most", most.to_string())], Some(AGAIN_MS))
 }
 
-/// What stands before routes.
+/// The checks that run before a request reaches its route.
 #[derive(Clone, Default)]
 pub struct Rules {
-    /// How much there may be at once.
+    /// The limits on concurrent requests.
     pub places: Option<Places>,
-    /// Who is told that a connection has brought a request.
+    /// The connection table, which is notified of each request.
     pub guests: Option<Guests>,
-    /// Who says who may ask what.
+    /// Authentication and authorization.
     pub entry: Option<Arc<Entry>>,
 }
 
-/// Puts limits before these routes.
+/// Wraps the routes in the given checks.
 pub fn limited(routes: Routes, rules: Rules) -> Routes {
     let inner = routes.into_axum_router();
     Routes::from(AxumRouter::new().fallback_service(Limited { inner, rules }))
@@ -211,8 +213,8 @@ impl Service<http::Request<AxumBody>> for Limited {
             return self.inner.call(request).boxed();
         };
         let kind = Kind::of(request.uri().path());
-        let mut place = match places.take(kind, remote(request.extensions())) {
-            Ok(place) => place,
+        let mut request_permit = match places.take(kind, remote(request.extensions())) {
+            Ok(request_permit) => request_permit,
             Err(status) => return std::future::ready(Ok(status.into_http())).boxed(),
         };
         let request = match kind {
@@ -224,26 +226,26 @@ impl Service<http::Request<AxumBody>> for Limited {
         let entry = entry.clone().map(|entry| (entry.signs(&request), entry));
         let streams = guests.clone().filter(|_| STREAMS.contains(&request.uri().path()));
         async move {
-            if let Some((signs, entry)) = entry {
-                match entry.admit(signs).await {
+            if let Some((evidence, entry)) = entry {
+                match entry.admit(evidence).await {
                     Ok(admitted) => request.extensions_mut().insert(admitted),
                     Err(status) => return Ok(status.into_http()),
                 };
             }
             if let Some(connections) = streams {
                 match connections.open_stream(request.extensions()) {
-                    Ok(permit) => place.stream = permit,
+                    Ok(permit) => request_permit.stream = permit,
                     Err(status) => return Ok(status.into_http()),
                 }
             }
-            let answer = inner.call(request).await?;
-            Ok(answer.map(|body| AxumBody::new(Taken::new(body, place, kind.taken_within()))))
+            let response = inner.call(request).await?;
+            Ok(response.map(|body| AxumBody::new(Taken::new(body, request_permit, kind.taken_within()))))
         }
         .boxed()
     }
 }
 
-/// The body of a request, if it comes within [`ARRIVES_WITHIN`].
+/// Wraps a request body so that it fails unless it arrives within [`ARRIVES_WITHIN`].
 fn arriving(body: AxumBody) -> AxumBody {
     let until = tokio::time::Instant::now() + ARRIVES_WITHIN;
     let parts = futures::stream::try_unfold(body.into_data_stream(), move |mut parts| async move {
@@ -259,10 +261,10 @@ fn arriving(body: AxumBody) -> AxumBody {
     AxumBody::from_stream(parts)
 }
 
-/// The body of an answer, which is thrown away where its client does not take it. It keeps the request's place.
+/// A response body that is discarded if the client does not read it in time. It holds the request's permit.
 struct Taken {
     inner: Arc<Mutex<Option<(AxumBody, Place)>>>,
-    /// Throws it away.
+    /// The task that discards the body.
     end: Option<AbortHandle>,
 }
 
@@ -281,7 +283,7 @@ impl Taken {
     }
 }
 
-/// Nothing of it is still to come.
+/// Returns whether the body has nothing more to send.
 fn is_whole(inner: &Mutex<Option<(AxumBody, Place)>>) -> bool {
     let inner = inner.lock().unwrap_or_else(PoisonError::into_inner);
     inner.as_ref().is_none_or(|(body, _)| body.is_end_stream())
@@ -305,7 +307,7 @@ impl Body for Taken {
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let Some((body, _)) = inner.as_mut() else {
-            return Poll::Ready(Some(Err("the answer was not taken in time".into())));
+            return Poll::Ready(Some(Err("the client did not read the response in time".into())));
         };
         let frame = ready!(Pin::new(body).poll_frame(context));
         if frame.is_none() {

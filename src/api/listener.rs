@@ -1,7 +1,7 @@
-//! The client port: TLS, health, reflection, bounds; and the thread that it shares with the HTTP port.
+//! Serves the client port, with TLS, health checks, reflection and limits.
 //!
-//! A thread of its own speaks with the clients: ten thousand streams that hear of an event, or a flood of requests, do
-//! not stand in the way of a recovery.
+//! The client port and the HTTP port share a dedicated thread, so that neither a flood of requests nor an
+//! event sent to ten thousand streams can delay a recovery.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -30,28 +30,28 @@ use crate::{
     wire::{Current, Files, Secured, accept},
 };
 
-/// Open streams of one connection.
+/// The maximum number of open HTTP/2 streams per connection.
 const STREAMS_MAX: u32 = 128;
-/// What a client may send ahead: in one stream, a whole request; in all of a connection's together, which is what may lie
-/// here unread.
+/// The HTTP/2 flow control windows of a stream and of a connection. They limit how much unread data a client
+/// can make this node buffer.
 const STREAM_WINDOW: u32 = 256 << 10;
 const CONNECTION_WINDOW: u32 = 512 << 10;
-/// A silent connection is asked whether it lives ...
+/// The interval between pings on an idle connection.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(20);
-/// ... and closed without an answer after this.
+/// A connection is closed if a ping gets no response within this time.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Services whose health follows the leader: without one they cannot answer.
+/// The services that are reported as healthy only while there is a leader.
 const NEEDS_LEADER: [&str; 4] =
     ["quorate.v1.Recovery", "quorate.v1.Operations", "quorate.v1.Policy", "quorate.v1.Topology"];
-/// Services that any node answers alone.
+/// The services that any node can serve without a leader.
 const ALONE: [&str; 3] = ["", "quorate.v1.Events", "quorate.v1.Nodes"];
 
-/// How many clients there may be at once (`limits` in the node's file).
+/// The limits on concurrent clients (`limits` in the node's configuration file).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Connections.
+    /// The maximum number of connections.
     pub connections: usize,
-    /// Streams and waits, of all connections together.
+    /// The maximum number of streams and long polls, over all connections.
     pub streams: usize,
 }
 
@@ -61,51 +61,46 @@ impl Default for Limits {
     }
 }
 
-/// What else the clients' thread serves: it gets the node, and the API behind the same limits.
+/// Starts another server on the client thread. The function gets the backend, and the API routes behind the
+/// same limits.
 pub type Beside = Box<dyn FnOnce(Arc<dyn Backend>, Routes) -> BoxFuture<'static, ()> + Send>;
 
-/// Why the client port is not served.
+/// The reason why the client port cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// Somebody else has the port, or the address is not of this machine.
-    #[error("the client port cannot be opened at {address} (key `listen.client`)")]
+    /// The port is in use, or the address does not belong to this machine.
+    #[error("cannot open the client port at {address} (key `listen.client`)")]
     Bind {
-        /// The address wanted.
         address: String,
-        /// The system's words.
         #[source]
         source: io::Error,
     },
-    /// Its certificates cannot be read, or do not fit.
-    #[error("the certificates of the client port: {what}")]
+    /// The port's certificates cannot be read, or do not match.
+    #[error("cannot load the certificates of the client port: {what}")]
     Certificates {
-        /// Which file, and why.
+        /// The file and the reason.
         what: String,
     },
-    /// There is no thread for the clients.
-    #[error("the client port at {address} has no thread of its own")]
+    /// The client thread could not be started, or panicked.
+    #[error("the thread that serves the client port at {address} failed")]
     Thread {
-        /// Where.
         address: String,
-        /// The system's words.
         #[source]
         source: io::Error,
     },
-    /// The descriptors built into the program are broken.
-    #[error("reflection cannot be served")]
+    /// The protobuf descriptors that are built into the program are invalid.
+    #[error("cannot start gRPC reflection")]
     Reflection(#[from] tonic_reflection::server::Error),
-    /// The transport gave up.
-    #[error("the client port at {address}")]
+    /// The gRPC transport failed.
+    #[error("the client port at {address} failed")]
     Transport {
-        /// Where.
         address: String,
-        /// Its words.
         #[source]
         source: tonic::transport::Error,
     },
 }
 
-/// Opens the client port. Beyond loopback without TLS it warns loudly.
+/// Opens the client port. Logs a warning if the port is reachable beyond loopback without TLS.
 pub async fn bind(address: &str, tls: bool) -> Result<TcpListener, ListenError> {
     let listener = TcpListener::bind(address)
         .await
@@ -114,22 +109,24 @@ pub async fn bind(address: &str, tls: bool) -> Result<TcpListener, ListenError> 
     let bound = listener.local_addr();
     if !tls && bound.is_ok_and(|bound: SocketAddr| !bound.ip().is_loopback()) {
         tracing::warn!(
-            "THE CLIENT PORT {address} IS OPEN TO THE NETWORK WITHOUT TLS: whoever reaches it can replace primaries. \
-             Set `tls.client_ca`, `tls.client_cert` and `tls.client_key`, or listen on 127.0.0.1"
+            "THE CLIENT PORT {address} IS OPEN TO THE NETWORK WITHOUT TLS: anyone who can reach it \
+             can replace primaries. Set `tls.client_ca`, `tls.client_cert` and `tls.client_key`, or \
+             listen on 127.0.0.1"
         );
     }
     Ok(listener)
 }
 
-/// A name may stand for several addresses, `localhost` for one of each family; one of them is opened, and who dials another
-/// finds nobody.
+/// Logs the address that a port was bound to, if it differs from the configured one. A name such as
+/// `localhost` can resolve to several addresses, and clients can connect only to the one that was bound.
 pub fn tell_where(port: &str, address: &str, listener: &TcpListener) {
     if let Some(bound) = listener.local_addr().ok().filter(|bound| bound.to_string() != address) {
-        tracing::info!("the {port} port {address} is open at {bound}, and nowhere else");
+        tracing::info!("the {port} port {address} is listening only on {bound}");
     }
 }
 
-/// Serves the client port, and what is `beside` it, until `stop` becomes true or its sender is gone.
+/// Serves the client port, and the extra server in `beside`, until `stop` becomes true or its sender is
+/// dropped.
 pub async fn serve(
     backend: Arc<dyn Backend>,
     listener: TcpListener,
@@ -166,15 +163,15 @@ pub async fn serve_reloadable(
                 () = done.closed() => None,
             }
         });
-        // What clients still hold is dropped, not waited for.
+        // Open client connections are dropped without waiting for them.
         runtime.shutdown_background();
         let _ = served.map(|served| done.send(served));
     };
     std::thread::Builder::new().name("clients".to_owned()).spawn(work).map_err(broken)?;
-    ended.await.unwrap_or_else(|_| Err(broken(io::Error::other("it panicked"))))
+    ended.await.unwrap_or_else(|_| Err(broken(io::Error::other("the thread panicked"))))
 }
 
-/// What the clients' thread serves.
+/// The settings of the client thread.
 struct Port {
     backend: Arc<dyn Backend>,
     tls: Option<Files>,
@@ -235,7 +232,8 @@ impl Port {
     }
 }
 
-/// The same for many: they are woken from here, not from where it changes.
+/// Relays a watch channel to this thread, so that its many receivers are woken here and not on the sender's
+/// thread.
 fn relayed(mut from: watch::Receiver<u64>) -> watch::Receiver<u64> {
     let (to, relayed) = watch::channel(*from.borrow_and_update());
     tokio::spawn(async move {
@@ -246,25 +244,25 @@ fn relayed(mut from: watch::Receiver<u64>) -> watch::Receiver<u64> {
     relayed
 }
 
-/// What the port shows; it follows the files from now on.
+/// Loads the port's TLS configuration, and reloads it whenever the files change.
 fn shown(files: Files) -> Result<Current, ListenError> {
     let certificates = |what: String| ListenError::Certificates { what };
     let pems = files.read().map_err(|error| certificates(error.to_string()))?;
-    let shown = Current::new(pems.listener().map_err(certificates)?);
-    tokio::spawn(accept::follow(files, pems, shown.clone(), "the client port"));
-    Ok(shown)
+    let current = Current::new(pems.listener().map_err(certificates)?);
+    tokio::spawn(accept::follow(files, pems, current.clone(), "the client port"));
+    Ok(current)
 }
 
-/// Keeps health true: what needs a leader does not serve without one.
+/// Updates the health service: services that need a leader are reported as not serving while there is none.
 async fn follow_health(reporter: HealthReporter, mut leader: watch::Receiver<Option<u64>>) {
     use tonic_health::ServingStatus::{NotServing, Serving};
     for service in ALONE {
         reporter.set_service_status(service, Serving).await;
     }
     loop {
-        let led = leader.borrow_and_update().is_some();
+        let has_leader = leader.borrow_and_update().is_some();
         for service in NEEDS_LEADER {
-            reporter.set_service_status(service, if led { Serving } else { NotServing }).await;
+            reporter.set_service_status(service, if has_leader { Serving } else { NotServing }).await;
         }
         if leader.changed().await.is_err() {
             return;
@@ -272,7 +270,8 @@ async fn follow_health(reporter: HealthReporter, mut leader: watch::Receiver<Opt
     }
 }
 
-/// What clients are told by reflection: the public package, not what nodes say to each other.
+/// Returns the reflection service. It lists the public API, but not the services that nodes use among
+/// themselves.
 fn described() -> tonic_reflection::server::Builder<'static> {
     let public = NEEDS_LEADER.into_iter().chain(ALONE).filter(|name| !name.is_empty());
     public.chain(["grpc.health.v1.Health"]).fold(

@@ -1,4 +1,4 @@
-//! What lists of records have in common, and waits for what the log will say of one.
+//! Helpers for methods that list records or wait for a record to change.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use super::{
 };
 use crate::{core::replicated::State, model::server::ClusterId};
 
-/// Most records in one answer.
+/// The maximum number of records in one response.
 pub const LIST_MAX: u32 = 1_000;
-/// Longest wait of one call.
+/// The maximum time that one call may wait.
 const WAIT_MAX_MS: u32 = 30_000;
 
-/// How many records are wanted; 0: as many as fit a screen or two.
+/// Returns the number of records to list. A limit of 0 means 100.
 pub fn wanted(limit: u32) -> Result<usize, Status> {
     match limit {
         0 => Ok(100),
@@ -25,7 +25,7 @@ pub fn wanted(limit: u32) -> Result<usize, Status> {
     }
 }
 
-/// Whose records; `None`: everybody's.
+/// Resolves an optional cluster filter. An empty name means all clusters, and gives `None`.
 pub fn of_cluster(state: &State, name: &str) -> Result<Option<ClusterId>, Status> {
     match name {
         "" => Ok(None),
@@ -33,21 +33,24 @@ pub fn of_cluster(state: &State, name: &str) -> Result<Option<ClusterId>, Status
     }
 }
 
-/// Returns once this node's copy of the log has `news`, or the time is up; 0: 10 s. A change of the leader does not end the wait.
+/// Waits until `condition` holds for this node's state, or until the timeout (0 means 10 s). A change of
+/// leader does not end the wait.
 pub async fn wait(
     dispatcher: &Dispatcher,
     timeout_ms: u32,
-    mut news: impl FnMut(&State) -> bool,
+    mut condition: impl FnMut(&State) -> bool,
 ) -> Result<(), Status> {
     if timeout_ms > WAIT_MAX_MS {
         return Err(bad_field("timeout_ms", format!("at most {WAIT_MAX_MS}")));
     }
-    let bound = if timeout_ms == 0 { 10_000 } else { timeout_ms };
-    let until = Instant::now() + Duration::from_millis(bound.into());
+    let wait_ms = if timeout_ms == 0 { 10_000 } else { timeout_ms };
+    let deadline = Instant::now() + Duration::from_millis(wait_ms.into());
     let mut applied = dispatcher.backend.applied();
     loop {
         applied.mark_unchanged();
-        if dispatcher.look(&mut news) || !matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {
+        if dispatcher.look(&mut condition)
+            || !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(())))
+        {
             return Ok(());
         }
     }

@@ -1,5 +1,5 @@
-//! The node as the clients' thread asks it: what takes time is done where the node's other work is, what many ask at once
-//! is asked once, and what is read from the state is read right here.
+//! The backend as the client thread uses it. Slow calls run on the node's main runtime, identical concurrent
+//! calls are merged into one, and reads of the state run directly on the client thread.
 
 use std::{
     collections::BTreeMap,
@@ -37,10 +37,10 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// Questions of one kind that are under way at once; who asks meanwhile shares the next.
+/// The maximum number of concurrent calls of one merged kind. Further callers share the next call.
 const AT_ONCE: usize = 4;
 
-/// A node whose runtime is another than the caller's.
+/// A backend that runs on a different runtime than its caller.
 pub struct NodeClient {
     node: Arc<dyn Backend>,
     node_client: Handle,
@@ -49,12 +49,12 @@ pub struct NodeClient {
 }
 
 impl NodeClient {
-    /// That node, whose work is done there.
+    /// Wraps `node`, whose work runs on the given runtime.
     pub fn new(node: Arc<dyn Backend>, node_client: Handle) -> Self {
         Self { node, node_client, barriers: Together::new(AT_ONCE), groups: Together::new(AT_ONCE) }
     }
 
-    /// Does it on this node; who does not wait for it any more ends it.
+    /// Runs `work` on the node's runtime. Dropping the returned future cancels it.
     fn there<T, F>(&self, work: impl FnOnce(Arc<dyn Backend>) -> F) -> BoxFuture<'static, T>
     where
         T: Send + 'static,
@@ -67,7 +67,7 @@ impl NodeClient {
             match task.join_next().await {
                 Some(Ok(done)) => done,
                 Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The node ends, and its clients with it.
+                // The node is shutting down, and the client thread with it.
                 _ => pending().await,
             }
         }
@@ -102,8 +102,8 @@ impl Backend for NodeClient {
     }
 
     fn leader_channel(&self) -> Option<LeaderChannel> {
-        // Whoever asks first opens it for all.
-        let _there = self.node_client.enter();
+        // The first caller opens the shared channel, which must belong to the node's runtime.
+        let _runtime = self.node_client.enter();
         self.node.leader_channel()
     }
 
@@ -118,8 +118,8 @@ impl Backend for NodeClient {
     }
 
     async fn barrier(&self) -> Result<(), Failure> {
-        let ask = self.there(|node| async move { node.barrier().await });
-        self.barriers.ask(ask).await
+        let call = self.there(|node| async move { node.barrier().await });
+        self.barriers.ask(call).await
     }
 
     async fn submit(
@@ -169,8 +169,8 @@ impl Backend for NodeClient {
         self.there(|node| async move { node.dated_verdicts(&cluster).await }).await
     }
 
-    async fn discover(&self, wish: DiscoverWish) -> Result<Discovered, Failure> {
-        self.there(|node| async move { node.discover(wish).await }).await
+    async fn discover(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
+        self.there(|node| async move { node.discover(request).await }).await
     }
 
     async fn check(
@@ -183,14 +183,14 @@ impl Backend for NodeClient {
         self.there(|node| async move { node.check(&cluster, server.as_ref(), own).await }).await
     }
 
-    async fn plan(&self, wish: &RoleChange) -> Result<PlanView, Failure> {
-        let wish = wish.clone();
-        self.there(|node| async move { node.plan(&wish).await }).await
+    async fn plan(&self, request: &RoleChange) -> Result<PlanView, Failure> {
+        let request = request.clone();
+        self.there(|node| async move { node.plan(&request).await }).await
     }
 
-    async fn start(&self, wish: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
-        let (wish, by, id) = (wish.clone(), by.to_owned(), request_id.map(str::to_owned));
-        self.there(|node| async move { node.start(&wish, &by, id.as_deref()).await }).await
+    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
+        let (request, by, id) = (request.clone(), by.to_owned(), request_id.map(str::to_owned));
+        self.there(|node| async move { node.start(&request, &by, id.as_deref()).await }).await
     }
 
     async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure> {
@@ -198,8 +198,8 @@ impl Backend for NodeClient {
     }
 
     async fn group(&self) -> GroupView {
-        let ask = self.there(|node| async move { node.group().await });
-        self.groups.ask(ask).await
+        let call = self.there(|node| async move { node.group().await });
+        self.groups.ask(call).await
     }
 
     async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure> {
@@ -212,10 +212,11 @@ impl Backend for NodeClient {
     }
 }
 
-/// A question that many ask at once. Nobody gets an answer that was begun before they asked.
+/// Merges identical concurrent calls. A caller never gets the result of a call that started before its own
+/// request.
 struct Together<T: Clone> {
     turns: Arc<Semaphore>,
-    /// The one that waits for its turn.
+    /// The call that is waiting for a permit.
     next: Arc<Mutex<Option<Answer<T>>>>,
 }
 
@@ -226,19 +227,19 @@ impl<T: Clone + Send + Sync + 'static> Together<T> {
         Self { turns: Arc::new(Semaphore::new(at_once)), next: Arc::default() }
     }
 
-    /// The answer to `ask`, or to one that was asked before and is not begun yet.
+    /// Returns the result of `call`, or of an earlier call that has not started yet.
     fn ask(&self, ask: BoxFuture<'static, T>) -> Answer<T> {
         let mut next = lock(&self.next);
-        if let Some(answer) = &*next {
-            return answer.clone();
+        if let Some(shared) = &*next {
+            return shared.clone();
         }
-        let (turns, place) = (self.turns.clone(), self.next.clone());
-        let answer = async move {
-            let _turn = turns.acquire().await;
-            lock(&place).take();
+        let (turns, waiting) = (self.turns.clone(), self.next.clone());
+        let shared = async move {
+            let _permit = turns.acquire().await;
+            lock(&waiting).take();
             ask.await
         };
-        next.insert(answer.boxed().shared()).clone()
+        next.insert(shared.boxed().shared()).clone()
     }
 }
 
@@ -255,31 +256,31 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_many_ask_at_once_is_asked_once_and_never_before_they_asked() {
-        let (asked, gate) = (Arc::new(AtomicU32::new(0)), Arc::new(Semaphore::new(0)));
+    async fn concurrent_callers_share_a_call_that_starts_after_their_request() {
+        let (started, gate) = (Arc::new(AtomicU32::new(0)), Arc::new(Semaphore::new(0)));
         let ask = || {
-            let (asked, gate) = (asked.clone(), gate.clone());
+            let (started, gate) = (started.clone(), gate.clone());
             async move {
-                let number = asked.fetch_add(1, Ordering::SeqCst) + 1;
+                let number = started.fetch_add(1, Ordering::SeqCst) + 1;
                 gate.acquire().await.expect("open").forget();
                 number
             }
             .boxed()
         };
-        let together = Together::new(2);
-        let (mut first, mut second) = (together.ask(ask()), None);
+        let coalescer = Together::new(2);
+        let (mut first, mut second) = (coalescer.ask(ask()), None);
         assert!((&mut first).now_or_never().is_none());
-        assert!(second.insert(together.ask(ask())).now_or_never().is_none());
-        let crowd: Vec<_> = (0..100).map(|_| tokio::spawn(together.ask(ask()))).collect();
+        assert!(second.insert(coalescer.ask(ask())).now_or_never().is_none());
+        let crowd: Vec<_> = (0..100).map(|_| tokio::spawn(coalescer.ask(ask()))).collect();
         tokio::task::yield_now().await;
-        assert_eq!(asked.load(Ordering::SeqCst), 2);
-        // One who asked and went leaves the others their answer.
+        assert_eq!(started.load(Ordering::SeqCst), 2);
+        // A caller that goes away does not cancel the call for the others.
         crowd[0].abort();
         gate.add_permits(3);
         assert_eq!(first.await, 1);
         let answers = join_all(crowd.into_iter().skip(1)).await;
         assert!(answers.into_iter().all(|answer| answer.expect("answered") == 3));
         gate.add_permits(1);
-        assert_eq!(together.ask(ask()).await, 4);
+        assert_eq!(coalescer.ask(ask()).await, 4);
     }
 }

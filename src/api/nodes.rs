@@ -1,4 +1,4 @@
-//! Service `Nodes`: the group itself.
+//! The `Nodes` service: the status and membership of the Raft group.
 
 use std::{pin::Pin, str::FromStr};
 
@@ -16,12 +16,10 @@ use crate::{
     proto::v1::{self as pb, nodes_client::NodesClient, nodes_server},
 };
 
-/// Most voters of a group.
+/// The maximum number of voters in a new group.
 const FIRST_NODES_MAX: usize = 7;
 
-/// The service.
 pub struct Nodes {
-    /// Where its calls arrive.
     pub dispatcher: Dispatcher,
 }
 
@@ -57,23 +55,25 @@ async fn backup(dispatcher: Dispatcher, _input: pb::BackupRequest) -> Result<Bac
 
 async fn init(dispatcher: Dispatcher, input: pb::InitRequest) -> Result<pb::InitResponse, Status> {
     if input.nodes.is_empty() || input.nodes.len() > FIRST_NODES_MAX {
-        let why =
-            format!("name 1 to {FIRST_NODES_MAX} nodes (three or five, usually), not {}", input.nodes.len());
+        let why = format!(
+            "must list 1 to {FIRST_NODES_MAX} nodes (usually three or five), not {}",
+            input.nodes.len()
+        );
         return Err(bad_field("nodes", why));
     }
     let mut nodes: Vec<(u64, Address)> = Vec::new();
     for node in &input.nodes {
         let (id, address) = checked(node)?;
         if nodes.iter().any(|(other, _)| *other == id) {
-            return Err(bad_field("nodes", format!("node {id} is named twice")));
+            return Err(bad_field("nodes", format!("node {id} is listed twice")));
         }
         if nodes.iter().any(|(_, other)| *other == address) {
-            return Err(bad_field("nodes", format!("address {address} is named twice")));
+            return Err(bad_field("nodes", format!("address {address} is listed twice")));
         }
         nodes.push((id, address));
     }
     let made = dispatcher.backend.init_group(nodes).await?;
-    // As they were taken: the membership that the first leader commits may not be applied here yet.
+    // The nodes are echoed from the request, because this node may not have applied the first membership yet.
     Ok(pb::InitResponse { group: made.group, nodes: input.nodes })
 }
 
@@ -99,7 +99,7 @@ async fn replace(dispatcher: Dispatcher, input: pb::ReplaceNodeRequest) -> Resul
     let (id, address) = checked(input.node.as_ref().ok_or_else(|| bad_field("node", "is missing"))?)?;
     let old = checked_id("old_id", input.old_id)?;
     if old == id {
-        return Err(bad_field("node.id", format!("{id} was used; a node's number is never used again")));
+        return Err(bad_field("node.id", format!("{id} is the old node's id, and ids are never reused")));
     }
     change(dispatcher, GroupChange::Replace { old, id, address }, &input.by).await
 }

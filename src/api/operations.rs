@@ -1,4 +1,4 @@
-//! Service `Operations`: what people set beside the policy.
+//! The `Operations` service: settings outside the policy, such as downtimes, locks, promotion rules and tags.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +19,7 @@ use crate::{
     proto::v1::{self as pb, operations_client::OperationsClient, operations_server},
 };
 
-/// The service.
 pub struct Operations {
-    /// Where its calls arrive.
     pub dispatcher: Dispatcher,
 }
 
@@ -42,10 +40,10 @@ async fn set_recoveries(
     let pb::SetRecoveriesRequest { cluster, enabled, why, observe, request_id, validate_only, by } = input;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     if enabled && observe {
-        return Err(bad_field("observe", "recoveries are enabled, or only observed"));
+        return Err(bad_field("observe", "cannot be combined with `enabled`"));
     }
     if !enabled || !why.is_empty() {
-        check_words("why", &why, "say why recoveries are disabled")?;
+        check_words("why", &why, "give a reason for disabling recoveries")?;
     }
     let effect = dispatcher.mutate(mutation, |state| {
         let cluster = match cluster.is_empty() {
@@ -92,7 +90,7 @@ async fn set_server_lock(
     let pb::SetServerLockRequest { server, for_ms, why, lock, request_id, validate_only, by } = input;
     check_pause(for_ms, &why)?;
     if for_ms > 0 && lock > 0 {
-        return Err(bad_field("lock", "names the lock to end, so `for_ms` must be 0"));
+        return Err(bad_field("lock", "names a lock to release, so `for_ms` must be 0"));
     }
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
@@ -107,7 +105,7 @@ async fn set_server_lock(
 
 fn check_pause(for_ms: u64, why: &str) -> Result<(), Status> {
     match for_ms > 0 || !why.is_empty() {
-        true => check_words("why", why, "say why"),
+        true => check_words("why", why, "give a reason"),
         false => Ok(()),
     }
 }
@@ -118,7 +116,7 @@ async fn set_promotion_rule(
 ) -> Result<pb::Changed, Status> {
     let pb::SetPromotionRuleRequest { server, rule, for_ms, request_id, validate_only, by } = input;
     let rule = PromotionRule::from_name(&rule).ok_or_else(|| {
-        bad_field("rule", format!("`{rule}` is none of must, prefer, neutral, prefer_not, must_not"))
+        bad_field("rule", format!("`{rule}` is not one of must, prefer, neutral, prefer_not, must_not"))
     })?;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
@@ -128,23 +126,26 @@ async fn set_promotion_rule(
     Ok(effect.await?.changed())
 }
 
-/// Longest name and value of a tag.
+/// The maximum lengths of a tag's name and value.
 const TAG_MAX: usize = 100;
 const TAG_VALUE_MAX: usize = 500;
-/// Most servers and clusters that are tagged at once.
+/// The maximum number of servers and clusters that one call can tag.
 const TARGETS_MAX: usize = 1_000;
 
 async fn set_tag(dispatcher: Dispatcher, input: pb::SetTagRequest) -> Result<pb::Changed, Status> {
     let pb::SetTagRequest { targets, tag, tag_value, remove, request_id, validate_only, by } = input;
-    let short = |text: &str, most| text.len() <= most && text.chars().all(is_plain);
-    if tag.is_empty() || !short(&tag, TAG_MAX) || tag.contains(['=', ',']) || tag.trim() != tag {
-        let why = format!("up to {TAG_MAX} characters, none of them `=`, `,` or a control character");
+    let is_valid = |text: &str, max| text.len() <= max && text.chars().all(is_plain);
+    if tag.is_empty() || !is_valid(&tag, TAG_MAX) || tag.contains(['=', ',']) || tag.trim() != tag {
+        let why = format!(
+            "must have 1 to {TAG_MAX} characters, without `=`, `,`, control characters or \
+             surrounding spaces"
+        );
         return Err(bad_field("tag", why));
     }
-    if !short(&tag_value, TAG_VALUE_MAX) {
+    if !is_valid(&tag_value, TAG_VALUE_MAX) {
         return Err(bad_field(
             "tag_value",
-            format!("up to {TAG_VALUE_MAX} characters, none of them a control character"),
+            format!("must have at most {TAG_VALUE_MAX} characters and no control characters"),
         ));
     }
     if remove && !tag_value.is_empty() {
@@ -154,7 +155,7 @@ async fn set_tag(dispatcher: Dispatcher, input: pb::SetTagRequest) -> Result<pb:
         ));
     }
     if !(1..=TARGETS_MAX).contains(&targets.len()) {
-        return Err(bad_field("targets", format!("name 1 to {TARGETS_MAX} servers and clusters")));
+        return Err(bad_field("targets", format!("must list 1 to {TARGETS_MAX} servers or clusters")));
     }
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {

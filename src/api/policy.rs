@@ -1,4 +1,4 @@
-//! Service `Policy`: the replicated settings, key by key.
+//! The `Policy` service: reads and changes the replicated settings by key.
 
 use serde_json::{Map, Value};
 use tonic::{Code, Status};
@@ -18,12 +18,10 @@ use crate::{
     proto::v1::{self as pb, policy_client::PolicyClient, policy_server},
 };
 
-/// Most settings of one call; there are fewer keys.
+/// The maximum number of settings in one call. It exceeds the number of keys.
 const SETTINGS_MAX: usize = 100;
 
-/// The service.
 pub struct Policy {
-    /// Where its calls arrive.
     pub dispatcher: Dispatcher,
 }
 
@@ -47,7 +45,7 @@ async fn set_policy(
 ) -> Result<pb::PolicyDocument, Status> {
     let pb::SetPolicyRequest { version, settings, request_id, validate_only, by } = input;
     if settings.is_empty() || settings.len() > SETTINGS_MAX {
-        return Err(bad_field("settings", format!("name 1 to {SETTINGS_MAX} keys")));
+        return Err(bad_field("settings", format!("must list 1 to {SETTINGS_MAX} keys")));
     }
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let mut wanted = None;
@@ -79,7 +77,7 @@ async fn set_cluster_policy(
     input: pb::SetClusterPolicyRequest,
 ) -> Result<pb::ClusterPolicyDocument, Status> {
     if !(1..=SETTINGS_MAX).contains(&(input.settings.len() + input.unset.len())) {
-        return Err(bad_field("settings", format!("name 1 to {SETTINGS_MAX} keys")));
+        return Err(bad_field("settings", format!("must list 1 to {SETTINGS_MAX} keys")));
     }
     let mutation =
         Mutation { request_id: &input.request_id, validate_only: input.validate_only, by: &input.by };
@@ -141,8 +139,8 @@ fn checked_value(known: &Map<String, Value>, setting: &pb::Setting) -> Result<Va
         return Err(unknown_key(key, known.keys()));
     }
     let value: Value = serde_json::from_str(&setting.value)
-        .map_err(|error| bad_field(key, format!("`{}` is no JSON value: {error}", setting.value)))?;
-    // Alone over the defaults, so that a type error can only be this key's.
+        .map_err(|error| bad_field(key, format!("`{}` is not valid JSON: {error}", setting.value)))?;
+    // The key is parsed alone, on top of the defaults, so that a type error can only come from this key.
     serde_json::from_value::<Settings>(Value::Object(Map::from_iter([(key.to_owned(), value.clone())])))
         .map_err(|error| bad_field(key, format!("{error}{}", unit_of(key))))?;
     Ok(value)
@@ -153,7 +151,7 @@ fn invalid(why: String) -> Status {
     status(Code::InvalidArgument, "INVALID_ARGUMENT", why, vec![("field", "settings".into())], None)
 }
 
-/// The policy with some keys replaced; errors name the key.
+/// Returns the policy with the given keys replaced. An error names the key.
 fn merged(policy: &Settings, settings: &[pb::Setting]) -> Result<Settings, Status> {
     let mut all = policy.keys();
     for setting in settings {
@@ -177,7 +175,7 @@ fn unit_of(key: &str) -> &'static str {
 fn unknown_key<'a>(key: &str, keys: impl Iterator<Item = &'a String>) -> Status {
     let near = crate::model::near::near(key, keys.cloned());
     let hint = if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
-    bad_field(key, format!("no policy key has this name{hint}"))
+    bad_field(key, format!("unknown policy key{hint}"))
 }
 
 fn document(version: u64, policy: &Settings, log_index: u64) -> pb::PolicyDocument {
