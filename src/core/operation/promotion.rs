@@ -2,15 +2,29 @@
 //! monotonic time, and carries out the [`Effect`]s that it returns.
 //!
 //! ```text
-//!                 ┌─► Revoke (failover) ──┐
-//! New ─► [Clear] ─┤                       ├─► Decide ─► Drain ─► [Ackers] ─┐
-//!                 └─► Fence (switchover) ─┘               ▲                │
-//!                         TakeBack: read-only again,      │                │
-//!                         and nothing was written there   │                │
-//!                      ┌──────────┬───────────┬───────────┘                │
-//!                ┌─► Commit ─► Writable ─► [Verify] ─► Publish ─► Repoint ─┼─► Finish ─► Over
-//!                └─────────────────────────────────────────────────────────┘
+//! New ─► [Clear] ─┬─► Revoke (failover) ──┬─► Decide ─► Drain ─► [Ackers] ─► Commit
+//!                 └─► Fence (switchover) ─┘
+//!
+//! Commit ─► Writable ─► [Verify] ─► Publish ─► Repoint ─► Finish (succeeded) ─► Over
+//!
+//! any stage before Commit ─► Undo ─► Finish (cancelled) ─► Over
+//!
+//! Commit, Writable or Verify ─┬─► Drain (the candidate is read-only again and received no writes)
+//!      when retries run out   ├─► Commit or Writable (clients have written to it, so it is retried)
+//!                             └─► Finish (failed) ─► Over
 //! ```
+//!
+//! Stages in brackets are skipped when they do not apply. No stage starts before the previous one has ended
+//! (P5). In particular, the candidate is chosen from GTID sets that were read after the receivers stopped.
+//!
+//! - Within `Drain`, a candidate that is too slow may be replaced by a new decision, and a candidate that
+//!   lacks transactions fetches them from another replica (`catch_up`).
+//! - `Commit` is the point of no return. It commits the intent to the Raft log and detaches the candidate
+//!   in parallel. Both must finish before the candidate is made writable.
+//! - `Undo` lasts for as long as a fence may still take effect on the old primary.
+//! - A new leader starts with `Clear`. It then continues at `Commit` if the intent is in the log, at
+//!   `Repoint` if the new primary is published, and at `Undo` if a rollback had begun.
+//! - If the log refuses a proposal, the machine goes straight to `Over`.
 
 mod ackers;
 mod advance;
@@ -40,142 +54,126 @@ use crate::{
     model::{policy::Policy, server::ServerId},
 };
 
-/// Where a recovery stands in the process that executes it.
+/// The stage that a recovery has reached on the node that executes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// Not begun.
     New,
-    /// A successor makes sure that its predecessors' sessions are gone.
+    /// Sessions of earlier leaders are killed, so that none of their statements can still run.
     Clear,
-    /// Receivers are being stopped; every node attempts the fence.
+    /// Failover: the replicas' receivers are stopped while every node tries to fence the old primary.
     Revoke,
-    /// Switchover: the old primary is made read-only while the ackers still acknowledge.
+    /// Switchover: the old primary is made read-only while its semi-sync replicas still acknowledge.
     Fence,
-    /// The decision is being committed.
+    /// The choice of the candidate is being committed.
     Decide,
-    /// The candidate applies what it received.
+    /// The candidate applies its relay log.
     Drain,
-    /// Ackers are pointed at the candidate, its semi-sync source is switched on.
+    /// Semi-sync replicas are pointed at the candidate, and it is enabled as a semi-sync source.
     Ackers,
-    /// Intent and detachment.
+    /// The intent to promote is committed, and the candidate is detached from its source.
     Commit,
     /// The candidate is made writable.
     Writable,
-    /// A write proves it.
+    /// A test write verifies that the candidate can commit.
     Verify,
-    /// The cluster's record changes hands.
+    /// The candidate is recorded in the log as the cluster's primary.
     Publish,
-    /// The others are re-pointed.
+    /// The remaining replicas are pointed at the new primary.
     Repoint,
-    /// What was done is undone.
+    /// The recovery is rolled back.
     Undo,
-    /// The end is being committed.
+    /// The result is being committed.
     Finish,
-    /// Over.
+    /// The machine has stopped and ignores all events.
     Over,
 }
 
-/// Names a running step among the machine's own.
+/// The id of a step, unique within one [`Machine`].
 pub type StepId = u32;
 
-/// What happened.
+/// An input of the state machine.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// The driver begins, or resumes a predecessor's recovery.
+    /// The driver starts the recovery.
     Begin {
-        /// Resumed: predecessors may have left sessions and half-done steps.
+        /// Whether the recovery was taken over from an earlier leader, which may have left sessions and
+        /// unfinished steps behind.
         resumed: bool,
     },
-    /// A step ended.
+    /// A step that [`Effect::Run`] started has ended.
     StepEnded {
-        /// Which.
         id: StepId,
-        /// How.
         end: StepEnd,
-        /// When it began, monotonic milliseconds.
+        /// Start time of the step, in monotonic milliseconds.
         began_ms: u64,
     },
-    /// A node's attempt to fence the old primary ended (`None`: the node gave no answer).
-    FenceEnded {
-        /// Which node.
-        node: u64,
-        /// How.
-        end: StepEnd,
-    },
-    /// The command proposed last ended: committed with this outcome.
-    Committed {
-        /// Its outcome.
-        outcome: Outcome,
-    },
-    /// The old primary answers: before anything was promoted the group has lost faith in the failure; in an undo it can
-    /// be opened now.
+    /// One node's attempt to fence the old primary has ended.
+    FenceEnded { node: u64, end: StepEnd },
+    /// The most recently proposed command has been committed and applied.
+    Committed { outcome: Outcome },
+    /// The old primary responds again. A failover that has not reached its point of no return is rolled back.
+    /// A rollback that is already running tries at once to make the old primary writable.
     PrimaryAnswers {
-        /// What was seen.
+        /// The evidence, in human-readable form.
         how: String,
     },
-    /// It may not go on: a successor found no fresh evidence, or an operator withdrew it. Past the point of no return
-    /// this changes nothing.
-    Cancel {
-        /// Why.
-        why: String,
-    },
-    /// Nothing but time passed.
+    /// The recovery must stop, because a new leader found no fresh evidence of the failure or an operator
+    /// cancelled it. Ignored after the point of no return.
+    Cancel { why: String },
+    /// Time has passed.
     Tick,
 }
 
-/// What the driver is to do. Effects of one event may run in parallel.
+/// An instruction for the driver. The effects of one event may run in parallel.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Run a step on this node.
+    /// Run a step from this node.
     Run {
-        /// Its name.
         id: StepId,
-        /// The step.
         step: Step,
-        /// Client-side bound, milliseconds.
+        /// Client-side timeout of the step.
         deadline_ms: u64,
     },
-    /// Every node, this one included, attempts this step; each end comes back as `FenceEnded`.
+    /// Run the step from every node, including this one. Each result comes back as [`Event::FenceEnded`].
     FenceEverywhere {
-        /// The step.
         step: Step,
-        /// Bound, milliseconds.
+        /// Client-side timeout of each attempt.
         deadline_ms: u64,
     },
     /// Commit a command in this node's term.
     Propose(Change),
-    /// Record steps, off the critical path.
+    /// Add steps to the recovery's history. The recovery does not wait for this.
     Record(Vec<StepRecord>),
-    /// Nothing is left to do.
+    /// The machine has stopped, and the driver can exit.
     Over,
 }
 
-/// What the machine may look at.
+/// Read-only data that the driver supplies with each event.
 #[derive(Debug, Clone, Copy)]
 pub struct Context<'a> {
-    /// The replicated state as applied here.
+    /// The replicated state as applied on this node.
     pub state: &'a State,
-    /// Sets known from observation: the old primary's last, as of the beginning, and what all voters remember of the others,
-    /// as of the decision.
+    /// GTID sets known from probes: the old primary's last set when the recovery began, and the voters' GTID
+    /// watermarks for the other servers, which keep arriving until the decision.
     pub known: &'a Sets,
-    /// This node.
+    /// The id of this node.
     pub node: u64,
-    /// Voters that were asked to fence.
+    /// The voters that were asked to fence the old primary.
     pub fencers: &'a BTreeSet<u64>,
     /// Monotonic milliseconds.
     pub now_ms: u64,
 }
 
-/// A step under way.
+/// A step that has started and not ended.
 #[derive(Debug, Clone, PartialEq)]
 struct Running {
     step: Step,
     purpose: Purpose,
-    /// Actions that follow on the same server for the same purpose, each with its deadline.
+    /// Further actions for the same server and purpose, each with its timeout in milliseconds.
     then: Vec<(Action, u64)>,
 }
 
-/// Why a step runs: what its end means.
+/// The reason for running a step, which selects the handler of its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Clear,
@@ -197,7 +195,7 @@ enum Purpose {
     Reopen,
 }
 
-/// One recovery in the hands of one process.
+/// The state of one recovery on the node that executes it.
 #[derive(Debug, Clone)]
 pub struct Machine {
     recovery: Recovery,
@@ -269,7 +267,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine for a committed recovery.
+    /// Creates the machine for a recovery whose start has been committed.
     pub fn new(recovery: Recovery, mut policy: Policy, now_ms: u64) -> Self {
         if stalled::commits_were_stalled(&recovery) {
             policy.revoke_deadline_ms = policy.revoke_deadline_ms.max(stalled::FENCE_MIN_MS);
@@ -323,17 +321,16 @@ impl Machine {
         }
     }
 
-    /// Its id.
+    /// Returns the id of the recovery.
     pub fn id(&self) -> u64 {
         self.recovery.id
     }
 
-    /// Where it stands.
     pub fn stage(&self) -> Stage {
         self.stage
     }
 
-    /// The recovery it works on, as it was when this process took it.
+    /// Returns this machine's copy of the recovery. It may lag behind the replicated state.
     pub fn recovery(&self) -> &Recovery {
         &self.recovery
     }
@@ -346,7 +343,8 @@ impl Machine {
         self.run_each(purpose, target, vec![(action, deadline_ms)])
     }
 
-    /// Runs actions on one server one after the other. Only the end of the last one is handled, or a failure that stops them.
+    /// Runs actions on one server in order. Only the result of the last action is handled, or that of the
+    /// first failure, which drops the rest.
     fn run_each(&mut self, purpose: Purpose, target: Target, mut actions: Vec<(Action, u64)>) -> Effect {
         let id = self.next_id;
         self.next_id += 1;
@@ -363,16 +361,20 @@ impl Machine {
     fn enter(&mut self, stage: Stage, now_ms: u64) {
         assert!(
             stage > self.stage || stage == Stage::Undo,
-            "a recovery goes forward: {:?} to {stage:?}",
+            "a recovery must not move backwards from {:?} to {stage:?}",
             self.stage
         );
         self.stage = stage;
         self.since_ms = now_ms;
     }
 
-    /// Where the candidate was seen closed again.
+    /// Returns to an earlier stage. Only allowed once the candidate is confirmed read-only again.
     fn back_to(&mut self, stage: Stage, now_ms: u64) {
-        assert!((Stage::Commit..=Stage::Verify).contains(&self.stage), "{:?} back to {stage:?}", self.stage);
+        assert!(
+            (Stage::Commit..=Stage::Verify).contains(&self.stage),
+            "a recovery must not return from {:?} to {stage:?}",
+            self.stage
+        );
         (self.stage, self.since_ms, self.tries) = (stage, now_ms, 0);
     }
 

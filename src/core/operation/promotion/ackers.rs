@@ -1,5 +1,8 @@
-//! Ackers (semi-sync): enough of them follow the still read-only candidate before it takes writes; and what one of them received since
-//! its receiver was seen stopped ends the failover, for an old primary that is back may have told a client so (P6).
+//! The `Ackers` stage: enough semi-sync replicas (ackers) must replicate from the candidate before it becomes
+//! writable.
+//!
+//! If an acker has received transactions since its receiver was stopped, the failover is rolled back. The old
+//! primary is then running again and may have confirmed those commits to clients (P6).
 
 use crate::{
     core::{
@@ -20,13 +23,15 @@ use crate::{
     model::{address::Address, facts::ServerFacts, gtid::GtidSet},
 };
 
-/// A drain that takes so long leaves a server the time to be started anew.
+/// A drain of this length gives a replica time to restart, which also restarts its receiver.
 const LONG_DRAIN_MS: u64 = 1_000;
-/// How long the other ackers are waited for behind such a drain, where enough of them follow.
+/// After a long drain, how long to wait for the remaining ackers when enough are already connected.
 const ACKERS_APART_MS: u64 = 1_000;
 
 impl Machine {
-    /// What an acker in service holds beyond a predecessor's decision, which under semi-sync left out nothing that was read.
+    /// Returns a reason to roll back if an in-service acker has transactions that an earlier leader's
+    /// decision does not cover. Under semi-sync a decision covers everything that was read at the time, so
+    /// they must have arrived later.
     pub(super) fn acknowledged_since(&self, decision: &Decision, context: &Context<'_>) -> Option<String> {
         let (_, ackers) = self.recovery.semi_sync.as_ref()?;
         if self.is_switchover() || self.recovery.waived.contains(&Waiver::Loss) {
@@ -37,7 +42,7 @@ impl Machine {
             let (member, facts) = (members.get(acker)?, self.sets.facts.get(acker)?);
             let received = beyond(decision, &decision.must_hold, facts);
             let counts = member.state == MemberState::Normal && !received.is_empty();
-            counts.then(|| format!("{} received {received} after the decision", member.address))
+            counts.then(|| format!("{} received {received} after the candidate was chosen", member.address))
         })
     }
 
@@ -48,7 +53,7 @@ impl Machine {
         };
         self.enter(Stage::Ackers, context.now_ms);
         self.touched.insert(decision.candidate.server.clone());
-        // Who was to follow a candidate that was passed over since does not count.
+        // Ackers that were being pointed at an earlier candidate do not count.
         self.running.retain(|_, r| !matches!(r.purpose, Purpose::Acker | Purpose::SemiSyncSource));
         (self.ackers_done, self.semi_sync_source_on, self.source_side_touched) = (0, false, true);
         let mut effects = vec![self.run(
@@ -61,7 +66,7 @@ impl Machine {
         effects
     }
 
-    /// At the candidate; one that is on its way there is left to that.
+    /// Points the ackers at the candidate, except those for which that step is already running.
     pub(super) fn point_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let (decision, mut effects) = (self.decided(), Vec::new());
         for acker in decision.ackers.clone() {
@@ -86,10 +91,11 @@ impl Machine {
         end: StepEnd,
         context: &Context<'_>,
     ) -> Vec<Effect> {
-        let news = end.facts().filter(|_| purpose == Purpose::Acker && self.stage == Stage::Ackers);
-        if let Some(received) = news.and_then(|facts| self.received_since(acker, facts)) {
+        let acker_facts = end.facts().filter(|_| purpose == Purpose::Acker && self.stage == Stage::Ackers);
+        if let Some(received) = acker_facts.and_then(|facts| self.received_since(acker, facts)) {
             let why = format!(
-                "{} received {received} after its receiver had been seen stopped: it was started anew, and the old primary lives",
+                "{} received {received} after its IO thread was stopped: it has restarted, and the \
+                 old primary is alive",
                 acker.address
             );
             return self.start_undo(why, context);
@@ -120,20 +126,26 @@ impl Machine {
     pub(super) fn too_few_follow(&self, candidate: &Address) -> String {
         let needed = self.decided().semi_sync_acks.unwrap_or(0);
         match self.semi_sync_source_on {
-            true => format!("{} of {needed} ackers follow {candidate}", self.ackers_done),
-            false => format!("the semi-sync source side of {candidate} is not on"),
+            true => format!(
+                "{} of {needed} required semi-sync replicas are connected to {candidate}",
+                self.ackers_done
+            ),
+            false => format!("{candidate} is not enabled as a semi-sync source"),
         }
     }
 
-    /// Enough of them follow. Where the drain took long, the others are heard, too: one of them may have been started anew since.
-    /// While the old primary is back they are waited for to their end: such a one would be acknowledging its writes now.
+    /// Moves on to `Commit` once enough ackers are connected to the candidate.
+    ///
+    /// After a long drain the remaining ackers get a short wait too, because one may have restarted
+    /// meanwhile. While the old primary is back, all their steps must end, because a restarted acker would be
+    /// acknowledging its writes right now.
     pub(super) fn ackers_settled(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let needed = self.decided().semi_sync_acks.unwrap_or(0);
         let enough = self.semi_sync_source_on && self.ackers_done >= needed;
         let drained_long = self.since_ms.saturating_sub(self.decided_ms) >= LONG_DRAIN_MS;
         let in_time = context.now_ms.saturating_sub(self.since_ms) < ACKERS_APART_MS;
-        let hears_all = drained_long && in_time || self.old_primary_is_back(context);
-        match enough && !(hears_all && self.waiting_for(Purpose::Acker)) {
+        let wait_for_all = drained_long && in_time || self.old_primary_is_back(context);
+        match enough && !(wait_for_all && self.waiting_for(Purpose::Acker)) {
             true => self.start_commit(context),
             false => Vec::new(),
         }
@@ -153,25 +165,29 @@ impl Machine {
             && healthy.count() >= majority(voters.len())
     }
 
-    /// What an acker holds that is not the candidate's and that it did not hold when the decision was taken. A server that is
-    /// started anew starts its receiver by itself, and acknowledges again what an old primary that came back commits (P6).
-    pub(super) fn received_since(&self, acker: &Target, now: &ServerFacts) -> Option<GtidSet> {
+    /// Returns the transactions that an acker has received since the decision and that the candidate lacks. A
+    /// server that restarts starts its receiver automatically, and then acknowledges commits of an old
+    /// primary that has come back (P6).
+    pub(super) fn received_since(&self, acker: &Target, current: &ServerFacts) -> Option<GtidSet> {
         let decision = self.decided();
         if self.is_switchover() || self.recovery.waived.contains(&Waiver::Loss) {
             return None;
         }
         let before = self.sets.facts.get(&acker.server)?;
-        let received = beyond(&decision, &before.in_hand(), now);
+        let received = beyond(&decision, &before.in_hand(), current);
         (!received.is_empty()).then_some(received)
     }
 }
 
-/// What a server holds beyond a decision and what is `known` of it. Not what it or the candidate wrote; nor, on MariaDB, what
-/// stands below a place that was known: of what was received only that is told, and the rest shows when it is applied.
+/// Returns a server's transactions that are covered neither by the decision nor by `known`.
+///
+/// Transactions written by the server itself or by the candidate are excluded. So, on MariaDB, are those
+/// below a known position: MariaDB reports only the last received GTID of a domain, and earlier ones appear
+/// when they are applied.
 fn beyond(decision: &Decision, known: &GtidSet, facts: &ServerFacts) -> GtidSet {
-    let now = facts.in_hand();
-    let own = [&facts.identity, &decision.candidate.identity].map(|identity| now.written_by(identity));
-    let passed = [&decision.must_hold, known].map(|known| now.passed_at(known));
+    let held = facts.in_hand();
+    let own = [&facts.identity, &decision.candidate.identity].map(|identity| held.written_by(identity));
+    let passed = [&decision.must_hold, known].map(|known| held.passed_at(known));
     let known = [&decision.must_hold, &decision.lost, known].into_iter().chain(&own).chain(&passed);
-    known.fold(now.clone(), |left, known| left.subtract(known))
+    known.fold(held.clone(), |rest, known| rest.subtract(known))
 }

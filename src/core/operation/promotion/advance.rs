@@ -1,4 +1,4 @@
-//! The one way a recovery moves: an event in, effects out.
+//! Event dispatch: passes each event to the handler for the current stage.
 
 use crate::{
     core::{
@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Machine {
-    /// Advances by one event.
+    /// Handles one event and returns the effects that the driver must carry out.
     pub fn advance(&mut self, event: Event, context: &Context<'_>) -> Vec<Effect> {
         if self.stage == Stage::Over {
             return Vec::new();
@@ -31,12 +31,12 @@ impl Machine {
     }
 
     fn begin(&mut self, resumed: bool, context: &Context<'_>) -> Vec<Effect> {
-        assert_eq!(self.stage, Stage::New, "a recovery begins once in a process");
+        assert_eq!(self.stage, Stage::New, "a machine must receive only one Begin event");
         self.resumed = resumed;
         self.sets = context.known.clone();
         if resumed || self.recovery.supersedes.is_some() {
             self.fences.inherited();
-            // Whatever a predecessor may have touched is undone with the rest.
+            // A rollback must also cover every replica that the earlier leader or recovery may have changed.
             self.touched = self.recovery.revoked.iter().map(|r| r.target.server.clone()).collect();
         }
         match resumed {
@@ -48,27 +48,28 @@ impl Machine {
         }
     }
 
-    /// Where a statement of another node may still start a receiver that is stopped here: what it supersedes may have been
-    /// undone by that node, and a witness may have been called by it.
+    /// Returns the replicas on which another node's late statement could restart a receiver that this
+    /// recovery stops. That node may have been rolling back the superseded recovery, or restarting a canary
+    /// replica.
     fn touched_by_others(&self, context: &Context<'_>) -> Vec<Target> {
         let superseding = self.recovery.supersedes.is_some();
         let undone = self.recovery.revoked.iter().filter(|_| superseding).map(|r| r.target.clone());
         undone.chain(self.foreign_witness(context)).collect()
     }
 
-    /// A witness that another leader called: a statement of its may still start a receiver that is stopped here.
+    /// Returns the canary replica if another leader began its restart and the result is still unknown.
     fn foreign_witness(&self, context: &Context<'_>) -> Option<Target> {
         let cluster = context.state.clusters.get(&self.recovery.cluster)?;
-        let witness = cluster.witness.as_ref().filter(|w| w.owner != self.recovery.owner && !w.settled)?;
-        Some(witness.target.clone())
+        let canary = cluster.witness.as_ref().filter(|w| w.owner != self.recovery.owner && !w.settled)?;
+        Some(canary.target.clone())
     }
 
-    /// The first stage by committed phase.
+    /// Enters the stage that corresponds to the recovery's committed phase.
     pub(super) fn start_work(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let undoable = self.recovery.phase < Phase::Intent;
-        // Given up once, it is never gone on with.
-        let given_up = self.recovery.undo.as_ref().map(|undo| undo.why.clone());
-        if let Some(why) = given_up.or(self.cancel_pending.take()).filter(|_| undoable) {
+        // A recovery whose rollback has begun never goes forward again.
+        let rollback_reason = self.recovery.undo.as_ref().map(|undo| undo.why.clone());
+        if let Some(why) = rollback_reason.or(self.cancel_pending.take()).filter(|_| undoable) {
             return self.start_undo(why, context);
         }
         match (self.recovery.phase, self.is_switchover()) {
@@ -94,9 +95,9 @@ impl Machine {
         }
         let record = self.record_news(&running, &end, began_ms, context);
         let server = running.step.target.server.clone();
-        // Whether a replica had to skip anything shows when it is pointed.
-        let goes_on = end.is_done() || matches!(running.step.action, Action::SkipPurged { .. });
-        if goes_on && !running.then.is_empty() {
+        // Continue even if `SkipPurged` failed. Pointing the replica shows whether the skip was needed.
+        let may_continue = end.is_done() || matches!(running.step.action, Action::SkipPurged { .. });
+        if may_continue && !running.then.is_empty() {
             let next = self.run_each(running.purpose, running.step.target, running.then);
             return [next].into_iter().chain(record).collect();
         }
@@ -108,7 +109,8 @@ impl Machine {
             Purpose::Revoke | Purpose::Read => {
                 let revoked = running.purpose == Purpose::Revoke;
                 self.note_late_stop(context);
-                // What is asked while a candidate is waited for does not count: later readings are compared with the first.
+                // Readings taken while waiting in `Drain` are not stored, because later readings are compared
+                // with the first one.
                 if let Some(facts) = end.facts().filter(|_| self.stage != Stage::Drain || revoked) {
                     self.sets.facts.insert(server, facts.clone());
                 }
@@ -127,13 +129,14 @@ impl Machine {
             Purpose::Close => self.close_ended(end, context),
             Purpose::Forget => self.forget_ended(&end, context),
             Purpose::Repoint => self.repoint_ended(&server, &running.step.action, end, context),
-            Purpose::Undo | Purpose::Reopen => unreachable!("they were dealt with above"),
+            Purpose::Undo | Purpose::Reopen => unreachable!("rollback steps are handled above"),
         };
         effects.extend(record);
         effects
     }
 
-    /// A candidate that is waited for says the same again and again: that is recorded once.
+    /// Returns the history record for a step, unless it only repeats the last result seen while waiting for
+    /// the candidate.
     fn record_news(
         &mut self,
         running: &Running,
@@ -142,15 +145,15 @@ impl Machine {
         context: &Context<'_>,
     ) -> Option<Effect> {
         if running.purpose == Purpose::CatchUp && running.step.action == Action::ReadFacts && end.is_done() {
-            // It only shows that the donor still answers, between two waits for the candidate.
+            // This read only checks that the donor still responds, between two waits for the candidate.
             return None;
         }
         let repeats = matches!(running.purpose, Purpose::Drain | Purpose::Read | Purpose::CatchUp);
         let waiting = self.stage == Stage::Drain && repeats;
-        let said = waiting.then(|| format!("{} {end}", running.step));
-        let is_news = said.is_none() || said != self.said;
-        self.said = said.or(self.said.take());
-        is_news.then(|| Effect::Record(vec![self.record(context, &running.step, end, began_ms)]))
+        let result = waiting.then(|| format!("{} {end}", running.step));
+        let is_new = result.is_none() || result != self.said;
+        self.said = result.or(self.said.take());
+        is_new.then(|| Effect::Record(vec![self.record(context, &running.step, end, began_ms)]))
     }
 
     fn fence_ended(&mut self, node: u64, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
@@ -165,8 +168,8 @@ impl Machine {
         effects
     }
 
-    /// What a fence met that took effect is on record, with what it does not hold. That nobody reached a dead server goes without
-    /// saying.
+    /// Returns the history record for a successful fence, whose note says what the fence found and what it
+    /// cannot block. Failed attempts are not recorded, because they are expected when the server is down.
     fn record_fence(&self, node: u64, end: &StepEnd, context: &Context<'_>) -> Option<Effect> {
         let step = Step::new(self.recovery.old_primary.clone(), Action::Fence);
         let record = StepRecord { node, ..self.record(context, &step, end, self.since_ms) };
@@ -179,7 +182,7 @@ impl Machine {
         }
         match self.stage {
             Stage::Decide => {
-                // The decision that counts is the committed one.
+                // The decision takes effect only now that it is committed.
                 self.recovery.phase = Phase::Decided;
                 match planted(Mistake::DrainSkipped) {
                     true => self.start_ackers(context),
@@ -187,7 +190,8 @@ impl Machine {
                 }
             }
             Stage::Drain => self.drain_next(context),
-            // The intent was proposed before: its own commit is heard first.
+            // This is the commit of `TakeBack`. The intent was proposed earlier, so its commit always arrives
+            // first.
             Stage::Commit | Stage::Writable | Stage::Verify
                 if self.taking_back.is_some() && self.intent_committed =>
             {
@@ -211,31 +215,34 @@ impl Machine {
         }
     }
 
-    /// A refused command of ours: somebody else owns the recovery now, or it was a mistake. Before the point of no
-    /// return it is undone by whoever owns it; this process stops.
+    /// Stops the machine after the log refused its command, normally because another leader now owns the
+    /// recovery. Any rollback is left to the owner.
     fn proposal_refused(&mut self, why: String, _context: &Context<'_>) -> Vec<Effect> {
         self.not_undone.push(why);
         self.over()
     }
 
-    fn primary_answers(&mut self, how: String, context: &Context<'_>) -> Vec<Effect> {
+    fn primary_answers(&mut self, evidence: String, context: &Context<'_>) -> Vec<Effect> {
         if self.stage == Stage::Undo {
             self.fences.hurry();
             return self.maybe_finish_undo(context);
         }
         let clearing = matches!(self.stage, Stage::New | Stage::Clear);
         // A primary whose stalled commits were killed by the fence looks healthy.
-        let was_cut_off = stalled::commits_were_stalled(&self.recovery)
+        let clients_were_disconnected = stalled::commits_were_stalled(&self.recovery)
             && (self.awaits_cut_off || self.fence_ends.values().any(StepEnd::is_done));
         if clearing
-            || was_cut_off
+            || clients_were_disconnected
             || self.is_switchover()
             || self.stage >= Stage::Commit
             || self.recovery.requested_by.is_some()
         {
             return Vec::new();
         }
-        self.start_undo(format!("the old primary answers ({how}) and nothing was promoted"), context)
+        self.start_undo(
+            format!("the old primary is responding again ({evidence}), so no replica was promoted"),
+            context,
+        )
     }
 
     fn cancelled(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {

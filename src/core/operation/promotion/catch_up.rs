@@ -4,8 +4,9 @@
 //! donor applies its relay log ─► [donor gets its delay back] ─► [candidate skips the donor's errant transactions]
 //!   ─► candidate replicates from the donor ─► candidate applies ─► candidate's receiver is stopped
 //! ```
-//! Every step may be repeated, so the next leader starts from the first one. If a step fails, the catch-up is abandoned and the
-//! decision is taken again without that donor. The usual rules then decide whether the loss is accepted.
+//! Every step is idempotent, so a new leader starts again from the first one. If a step fails, the catch-up
+//! is abandoned and a new decision is made without that donor. The usual rules then decide whether the loss
+//! is acceptable.
 
 use crate::{
     core::{
@@ -21,19 +22,19 @@ use crate::{
     },
 };
 
-/// Timeout of a step that changes a channel. A donor that does not answer within it counts as frozen.
+/// Timeout of a step that changes a channel. A donor that does not respond in this time counts as frozen.
 const STEP_MS: u64 = 5_000;
-/// How long the candidate may receive nothing from a donor that answers.
+/// How long the candidate may receive nothing from a responsive donor.
 const NO_PROGRESS_MS: u64 = 10_000;
 
-/// How far the catch-up of the present decision has got in this process.
+/// The progress of the current decision's catch-up on this node.
 #[derive(Debug, Clone, Default)]
 pub(super) enum Progress {
     #[default]
     NotBegun,
     /// The donor and the candidate are being prepared.
     Preparing,
-    /// The candidate replicates from the donor, and has stood at `read_position` since `since_ms`.
+    /// The candidate replicates from the donor, and `read_position` has not changed since `since_ms`.
     Fetching {
         read_position: Option<Coordinates>,
         since_ms: u64,
@@ -49,11 +50,11 @@ pub(super) enum Progress {
     Done,
 }
 
-/// The reason why a catch-up cannot go on.
+/// The reason why a catch-up cannot continue.
 #[derive(Debug, Clone)]
 pub(super) struct Failure {
     why: String,
-    /// The donor has not answered, so that asking it again would only cost time.
+    /// The donor did not respond, so reading it again would only cost time.
     donor_is_silent: bool,
 }
 
@@ -69,7 +70,7 @@ impl Failure {
 }
 
 impl Machine {
-    /// Returns the catch-up of the present decision, unless it is done.
+    /// Returns the catch-up of the current decision, unless it is done.
     pub(super) fn pending_catch_up(&self) -> Option<CatchUp> {
         let catch_up = self.decision.as_ref()?.catch_up()?;
         (!matches!(self.catch_up, Progress::Done)).then(|| catch_up.clone())
@@ -108,7 +109,7 @@ impl Machine {
             (Progress::Fetching { .. }, Some(facts)) if step.target == decision.candidate => {
                 self.candidate_read(facts, &catch_up, context)
             }
-            // The donor answers, although the candidate has received nothing new.
+            // The donor responds, although the candidate has received nothing new.
             (Progress::Fetching { .. }, Some(_)) => {
                 self.apply_on(decision.candidate, decision.channel, &catch_up)
             }
@@ -117,7 +118,7 @@ impl Machine {
                 self.fetching_stopped(facts, failure, &catch_up, context)
             }
             (Progress::Stopping { .. }, None) => {
-                let why = format!("{} failed while it caught up ({step} {end})", decision.candidate.address);
+                let why = format!("{} failed during its catch-up ({step} {end})", decision.candidate.address);
                 self.start_undo(why, context)
             }
             (Progress::Abandoning { why }, facts) => {
@@ -184,9 +185,9 @@ impl Machine {
             let why = format!("the IO thread of {} stopped{error}", decision.candidate.address);
             return self.stop_fetching(Some(Failure::new(why)));
         };
-        let now = Some(receiving.read_position.clone());
+        let position = Some(receiving.read_position.clone());
         match &self.catch_up {
-            Progress::Fetching { read_position, since_ms } if *read_position == now => {
+            Progress::Fetching { read_position, since_ms } if *read_position == position => {
                 if context.now_ms.saturating_sub(*since_ms) < NO_PROGRESS_MS {
                     return self.catch_up_step(catch_up.donor.clone(), Action::ReadFacts);
                 }
@@ -194,13 +195,13 @@ impl Machine {
                 self.stop_fetching(Some(Failure::new(why)))
             }
             _ => {
-                self.catch_up = Progress::Fetching { read_position: now, since_ms: context.now_ms };
+                self.catch_up = Progress::Fetching { read_position: position, since_ms: context.now_ms };
                 self.apply_on(decision.candidate, decision.channel, catch_up)
             }
         }
     }
 
-    /// Returns a failure once the policy for draining allows no more waiting for `applying`.
+    /// Returns a failure once the drain policy allows no more waiting for the server `applying`.
     fn overdue(&self, applying: &Target, context: &Context<'_>) -> Option<Failure> {
         let limit_ms = match self.policy.drain_policy {
             DrainPolicy::Wait => self.policy.drain_max_ms,
@@ -240,7 +241,7 @@ impl Machine {
         }
     }
 
-    /// Gives the catch-up up. A donor that still answers may be promoted itself, so it is read first.
+    /// Abandons the catch-up. A donor that still responds may be promoted itself, so it is read first.
     fn abandon(&mut self, failure: Failure, catch_up: &CatchUp, context: &Context<'_>) -> Vec<Effect> {
         if failure.donor_is_silent {
             return self.decide_without_donor(failure.why, None, catch_up, context);

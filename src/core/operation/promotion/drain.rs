@@ -1,8 +1,9 @@
-//! Draining: the candidate applies what it received before it may be made writable. What becomes of one that does not
-//! by the deadline is policy: it is waited for, passed over for the next one, or the recovery is given up.
+//! The `Drain` stage: the candidate applies its relay log before it may become writable. If it misses the
+//! deadline, `drain_policy` decides whether to keep waiting, choose another candidate or roll back.
 //!
-//! One that has applied all, and on which writes would wait for a lock (a backup's, mostly), is not opened: whoever is free
-//! takes its place at once, and where nobody is, it is asked again until the lock is gone.
+//! A candidate on which a lock (usually a backup's) would block writes is not promoted, even if it has
+//! applied everything. An unblocked candidate replaces it at once. If there is none, it is polled until the
+//! lock is released.
 
 use crate::{
     core::{
@@ -16,11 +17,11 @@ use crate::{
     model::{policy::DrainPolicy, server::ServerId},
 };
 
-/// Pause before a drain that was refused (a broken applier) is tried again.
+/// Delay before retrying a drain that was refused, for example because the applier is broken.
 const AGAIN_MS: u64 = 1_000;
-/// Pause before a candidate on which writes would wait is asked again.
+/// Polling interval for a candidate that is blocked by a lock.
 const HELD_AGAIN_MS: u64 = 50;
-/// Meanwhile the others are asked this often whether they are free.
+/// Polling interval for the other replicas that are blocked by a lock.
 const OTHERS_AGAIN_MS: u64 = 1_000;
 
 impl Machine {
@@ -46,13 +47,13 @@ impl Machine {
             return Vec::new();
         }
         let candidate = self.decided().candidate;
-        let held_off = self.sets.held_off.get(&candidate.server).cloned();
+        let blocked_by = self.sets.held_off.get(&candidate.server).cloned();
         if end.is_done() {
-            // A predecessor may have finished the catch-up.
+            // An earlier leader may have finished the catch-up.
             let holds_all =
                 || end.facts().is_some_and(|facts| facts.executed.contains(&self.decided().must_hold));
             let catch_up = self.pending_catch_up().filter(|_| !holds_all());
-            return match (held_off, catch_up) {
+            return match (blocked_by, catch_up) {
                 (None, None) => self.start_ackers(context),
                 (None, Some(catch_up)) => self.start_catch_up(&catch_up),
                 (Some(why), _) => self.wait_for_lock(&why, context),
@@ -64,13 +65,13 @@ impl Machine {
             && waited < self.policy.drain_max_ms;
         if !may_wait {
             return self.start_undo(
-                format!("{} did not apply what it received within {waited} ms ({end})", candidate.address),
+                format!("{} did not apply its relay log within {waited} ms ({end})", candidate.address),
                 context,
             );
         }
         let why =
-            format!("it did not apply what it received within {} ms ({end})", self.policy.drain_deadline_ms);
-        if (self.policy.drain_policy == DrainPolicy::NextCandidate || held_off.is_some())
+            format!("it did not apply its relay log within {} ms ({end})", self.policy.drain_deadline_ms);
+        if (self.policy.drain_policy == DrainPolicy::NextCandidate || blocked_by.is_some())
             && let Some(next) = self.propose_next(why, context)
         {
             return vec![next];
@@ -84,10 +85,10 @@ impl Machine {
         }
     }
 
-    /// It holds all that it must, and could not be written to.
+    /// Handles a candidate that has all required transactions, but on which a lock would block writes.
     fn wait_for_lock(&mut self, why: &str, context: &Context<'_>) -> Vec<Effect> {
         let waited = context.now_ms.saturating_sub(self.since_ms);
-        let most = match self.policy.drain_policy {
+        let limit_ms = match self.policy.drain_policy {
             DrainPolicy::Refuse => self.policy.drain_deadline_ms,
             _ => self.policy.drain_max_ms,
         };
@@ -95,10 +96,9 @@ impl Machine {
             if let Some(next) = self.propose_next(why.to_owned(), context) {
                 return vec![next];
             }
-            if waited >= most {
+            if waited >= limit_ms {
                 let candidate = self.decided().candidate.address;
-                let why =
-                    format!("{candidate} cannot be opened to writes, and was waited for {waited} ms: {why}");
+                let why = format!("{candidate} still cannot be made writable after {waited} ms: {why}");
                 return self.start_undo(why, context);
             }
         }
@@ -106,15 +106,16 @@ impl Machine {
         self.ask_others(context)
     }
 
-    /// Asks those who were found held off, too: whoever is free first is promoted.
+    /// Polls the other replicas that were blocked by a lock, so that the first to be unblocked is promoted.
     fn ask_others(&mut self, context: &Context<'_>) -> Vec<Effect> {
         if self.is_switchover() || context.now_ms < self.others_again_ms || self.waiting_for(Purpose::Read) {
             return Vec::new();
         }
         self.others_again_ms = context.now_ms + OTHERS_AGAIN_MS;
         let candidate = self.decided().candidate.server;
-        let held: Vec<ServerId> = self.sets.held_off.keys().filter(|s| **s != candidate).cloned().collect();
-        let others = self.recovery.revoked.clone().into_iter().filter(|r| held.contains(&r.target.server));
+        let blocked: Vec<ServerId> =
+            self.sets.held_off.keys().filter(|s| **s != candidate).cloned().collect();
+        let others = self.recovery.revoked.clone().into_iter().filter(|r| blocked.contains(&r.target.server));
         others.map(|other| self.run(Purpose::Read, other.target, Action::ReadFacts, QUICK_MS)).collect()
     }
 
@@ -125,11 +126,11 @@ impl Machine {
         }
     }
 
-    // ---- The next candidate, where one holds as much.
+    // ---- Replacing the candidate with one that has the same transactions.
 
-    /// `None`: nobody else may be chosen; the present one is waited for.
+    /// Proposes another candidate. Returns `None` if no other replica is eligible.
     pub(super) fn propose_next(&mut self, why: String, context: &Context<'_>) -> Option<Effect> {
-        // The decision that counts is the one this process goes by: its own copy is as committed.
+        // Choose relative to this machine's current decision, which equals the committed one.
         self.recovery.decision = self.decision.clone();
         let decision = next::choose(context.state, &self.recovery, &self.sets, &why).ok()?;
         self.next = Some((decision.clone(), why.clone()));
@@ -140,7 +141,7 @@ impl Machine {
         }))
     }
 
-    /// It is committed.
+    /// Starts to drain the next candidate, now that its decision is committed.
     pub(super) fn drain_next(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let Some((next, why)) = self.next.take() else { return Vec::new() };
         let before = self.decided();

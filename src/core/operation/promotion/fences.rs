@@ -1,10 +1,12 @@
-//! What may still happen to the old primary: fences that were sent and whose end nobody knows, and the proof that none of
-//! them can land any more.
+//! Tracks whether a fence of the old primary can still take effect, so that a rollback knows when it may end.
 //!
-//! A fence that ended *unknown* may have landed, may be waiting on the server for a lock, or may lie in the socket of a
-//! frozen process and land at its thaw. It is over when, after every attempt of ours had ended and the giving up was in
-//! the log (so that no node begins another), the sessions of all nodes were seen gone on that server, and the server was
-//! then read, over a new session, as open.
+//! A fence with an unknown result may have been applied, may be waiting for a lock on the server, or may sit
+//! in the socket of a frozen process and run when that process resumes. It is ruled out only after all of the
+//! following, in this order:
+//!
+//! 1. Every attempt has ended and the rollback is in the log, so that no node starts another fence.
+//! 2. The sessions of all nodes are confirmed gone from the old primary.
+//! 3. A new session has read the old primary as writable.
 
 use std::collections::BTreeSet;
 
@@ -14,51 +16,51 @@ use crate::{
     model::facts::is_same_start,
 };
 
-/// Pause between two attempts to open the old primary. Not shorter: a frozen host still accepts connections, and
-/// collects them.
+/// Interval between attempts to unfence the old primary. It must not be shorter, because a frozen host still
+/// accepts connections and they pile up.
 const AGAIN_MS: u64 = 1_000;
 
-/// The fences of one recovery, as the process that executes it knows them.
+/// The fence attempts of one recovery, as far as the executing node knows them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Fences {
     /// Nodes whose attempt has not ended.
     pending: BTreeSet<u64>,
-    /// An attempt was done or ended unknown, or a predecessor may have made one.
+    /// An attempt succeeded or had an unknown result, or an earlier leader may have made one.
     doubt: bool,
-    /// Some attempt may begin later than we know: a request that was not answered, or a predecessor's.
+    /// An attempt may still start unnoticed, from an unanswered request or from an earlier leader.
     late: bool,
-    /// When the giving up was committed.
+    /// When the start of the rollback was committed.
     given_up_ms: Option<u64>,
-    /// The attempt to open the old primary that is under way.
+    /// The running attempt to unfence the old primary.
     opening: Option<Opening>,
-    /// The last one found it open.
+    /// The last unfence attempt left the old primary writable.
     opened: bool,
-    /// When the process that was opened first had started, seconds.
+    /// Start time of the mysqld process that was unfenced first, in seconds.
     opened_life: Option<u64>,
-    /// When the next one may begin, after one that did not.
+    /// The earliest time at which a failed unfence attempt is retried.
     next_ms: u64,
-    /// How the last one ended, so that the same is recorded once.
+    /// The result of the last unfence attempt, kept so that repeats are recorded only once.
     said: String,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Opening {
-    /// Whether no fence could begin any more when it began.
+    /// No fence could start any more when this attempt began, so its success is final.
     last: bool,
 }
 
 impl Fences {
-    /// A predecessor, or a superseded recovery, may have sent some.
+    /// Notes that an earlier leader or a superseded recovery may have sent fences.
     pub(super) fn inherited(&mut self) {
         (self.doubt, self.late) = (true, true);
     }
 
-    /// A node was asked.
+    /// Notes that `node` was asked to fence the old primary.
     pub(super) fn asked(&mut self, node: u64) {
         self.pending.insert(node);
     }
 
-    /// Its attempt ended. Refused: nothing was changed by it.
+    /// Notes the result of a node's attempt. A refused attempt has changed nothing.
     pub(super) fn ended(&mut self, node: u64, end: &StepEnd) {
         self.pending.remove(&node);
         self.doubt |= match planted(Mistake::UnknownTakenForNo) {
@@ -68,28 +70,28 @@ impl Fences {
         self.late |= matches!(end, StepEnd::Unknown { .. });
     }
 
-    /// Whether some node's attempt has not ended.
+    /// Returns whether any node's attempt has not ended.
     pub(super) fn are_under_way(&self) -> bool {
         !self.pending.is_empty()
     }
 
-    /// Whether the old primary may be fenced, or may yet be.
+    /// Returns whether the old primary may be fenced now or may become fenced later.
     pub(super) fn may_still_land(&self) -> bool {
         self.doubt || !self.pending.is_empty()
     }
 
-    /// The giving up is in the log.
+    /// Notes that the start of the rollback is in the log.
     pub(super) fn given_up(&mut self, now_ms: u64) {
         self.given_up_ms.get_or_insert(now_ms);
     }
 
-    /// The old primary answers: not a moment is to be lost.
+    /// Lets the next unfence attempt start at once, because the old primary responds again.
     pub(super) fn hurry(&mut self) {
         self.next_ms = 0;
     }
 
-    /// Whether an attempt to open it begins now; it then counts as begun. `fence_ms`: the longest that a fence takes from
-    /// its receipt at a node.
+    /// Starts an unfence attempt if one is due, and returns whether it did. `fence_ms` is the longest that a
+    /// node spends on a fence after receiving the request.
     pub(super) fn try_now(&mut self, now_ms: u64, fence_ms: u64) -> bool {
         let last = self.none_begins(now_ms, fence_ms);
         let due = if self.opened { last } else { now_ms >= self.next_ms };
@@ -100,14 +102,15 @@ impl Fences {
         true
     }
 
-    /// A request to another node may still be on its way there when we stop waiting for it. After the giving up no node
-    /// begins a fence; one that began just before has ended `fence_ms` later.
+    /// Returns whether no further fence can be sent. A request may still be in transit to another node after
+    /// it has timed out here. No node starts a fence once the rollback is committed, and one that started
+    /// just before has ended `fence_ms` later.
     fn none_begins(&self, now_ms: u64, fence_ms: u64) -> bool {
         let grace_ms = if self.late { fence_ms } else { 0 };
         self.pending.is_empty() && self.given_up_ms.is_some_and(|at| now_ms >= at.saturating_add(grace_ms))
     }
 
-    /// The attempt ended; whether its end is news.
+    /// Notes the result of an unfence attempt, and returns whether it differs from the previous result.
     pub(super) fn tried(&mut self, end: &StepEnd, now_ms: u64) -> bool {
         let last = self.opening.take().is_some_and(|opening| opening.last);
         self.opened = end.is_done();
@@ -116,21 +119,21 @@ impl Fences {
             self.doubt = false;
         }
         self.next_ms = now_ms.saturating_add(AGAIN_MS);
-        let said = end.to_string();
-        std::mem::replace(&mut self.said, said.clone()) != said
+        let result = end.to_string();
+        std::mem::replace(&mut self.said, result.clone()) != result
     }
 
-    /// Whether it was opened, and is another process by the step that has just ended.
+    /// Returns whether `end` shows that the old primary has restarted since it was first unfenced.
     pub(super) fn was_started_anew(&self, end: &StepEnd) -> bool {
         self.opened_life.zip(started_at_s(end)).is_some_and(|(then, now)| !is_same_start(then, now))
     }
 
-    /// The attempt under way was given up before it changed anything.
+    /// Drops the running unfence attempt, which has not changed anything yet.
     pub(super) fn left_alone(&mut self) {
         self.opening = None;
     }
 
-    /// Whether the old primary was last read as open.
+    /// Returns whether the last unfence attempt left the old primary writable.
     pub(super) fn opened(&self) -> bool {
         self.opened
     }
@@ -145,9 +148,9 @@ fn started_at_s(end: &StepEnd) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// A dead primary: the attempt to open it began while fences were under way, and all of them were refused.
+    /// The primary is down: an unfence attempt starts while fences are pending, and all of them are refused.
     #[test]
-    fn what_was_tried_and_refused_was_not_seen_open() {
+    fn refused_unfence_does_not_count_as_writable() {
         let refused = StepEnd::Refused { why: "nothing listens there".into() };
         let mut fences = Fences::default();
         fences.asked(2);

@@ -1,9 +1,10 @@
-//! From the point of no return to a primary that was seen to take writes.
+//! The stages `Commit`, `Writable` and `Verify`: from the point of no return to a primary that accepts
+//! writes.
 //!
-//! What fails here is tried again a few times. Then the candidate is closed again: seen closed, with nothing written there, the
-//! recovery stands before its point of no return again (`TakeBack`), and goes on as it would have from there. Another candidate
-//! takes its place; the old primary of a switchover is opened again; one that is alone is tried anew after a pause, for as long as
-//! the old primary stays away.
+//! A step that fails here is retried a few times. After that the candidate is made read-only again. If that
+//! is confirmed and nothing was written to it, `TakeBack` moves the recovery back before its point of no
+//! return. A switchover is then rolled back. A failover tries another candidate or, if there is none, retries
+//! this one for as long as the old primary stays down and `drain_max_ms` allows.
 
 use crate::{
     core::{
@@ -18,21 +19,21 @@ use crate::{
     mistake::{Mistake, planted},
 };
 
-/// How often opening the candidate, or proving it by a write, is tried before it is closed again.
+/// Attempts per step before the candidate is made read-only again.
 const TRIES: u32 = 5;
-/// Pause between two tries.
+/// Delay between attempts.
 const AGAIN_MS: u64 = 50;
-/// Pause before one that is alone is opened anew.
+/// Delay before the promotion of the only candidate is started again.
 const ANEW_MS: u64 = 1_000;
-/// Between two fences of an old primary that stays away while the opening drags on.
+/// Interval between fences of an unreachable old primary while these stages last.
 const FENCE_AGAIN_MS: u64 = 250;
-/// Bound of detaching the candidate: forgetting a source deletes its relay log.
+/// Timeout for detaching the candidate, which includes deleting its relay log.
 const DETACH_MS: u64 = QUICK_MS + 5_000;
-/// How long running statements may hold up the closing of a candidate, seconds.
+/// How long running statements may delay making the candidate read-only again.
 const CLOSE_LOCK_WAIT_S: u64 = 1;
 
 impl Machine {
-    // ---- Commit: intent and detachment side by side.
+    // ---- Commit: record the intent and detach the candidate, in parallel.
 
     pub(super) fn start_commit(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Commit, context.now_ms);
@@ -62,7 +63,7 @@ impl Machine {
             self.forgotten = end.facts().is_some_and(|facts| facts.channels.is_empty());
             return self.maybe_promote(context);
         }
-        self.failed_try(format!("the candidate could not be detached: {end}"), context)
+        self.failed_try(format!("the candidate could not be detached from the old primary: {end}"), context)
     }
 
     pub(super) fn maybe_promote(&mut self, context: &Context<'_>) -> Vec<Effect> {
@@ -104,13 +105,15 @@ impl Machine {
         let lost =
             end.facts().map(|facts| must_hold.subtract(&facts.executed)).filter(|lost| !lost.is_empty());
         if let Some(lost) = lost {
-            let why = format!("the candidate is set writable, and has lost {lost} since it was drained");
+            let why = format!(
+                "the candidate was made writable, but has lost {lost} since it applied its relay log"
+            );
             return self.finish(Ending::Failed, why, context);
         }
         if end.is_done() || (self.tries + 1 >= TRIES && planted(Mistake::PublishedUnverified)) {
             return self.start_publish(context);
         }
-        let why = format!("the candidate is set writable, but a write could not be proven: {end}");
+        let why = format!("the candidate was made writable, but the test write failed: {end}");
         self.failed_try(why, context)
     }
 
@@ -123,30 +126,35 @@ impl Machine {
         effects
     }
 
-    // ---- What to do where that fails.
+    // ---- Failures after the point of no return.
 
-    /// No standing order guards the old primary before the publication. Were it to come back meanwhile, an acker that was started
-    /// anew would acknowledge its writes, and they would be lost (P6).
+    /// Fences the old primary again, if that is due. No pending fence covers it until the new primary is
+    /// published. If it came back before then, a restarted acker could acknowledge writes that would be lost
+    /// (P6).
     pub(super) fn fence_again(&mut self, context: &Context<'_>) -> Option<Effect> {
-        let is_promised = self.recovery.semi_sync.is_some() && !self.is_switchover();
-        let is_seen_to = self.fences.are_under_way() || self.fence_ends.values().any(StepEnd::is_done);
-        (is_promised && !is_seen_to && context.now_ms >= self.fence_again_ms).then(|| {
+        let must_be_lossless = self.recovery.semi_sync.is_some() && !self.is_switchover();
+        let is_fenced_or_pending =
+            self.fences.are_under_way() || self.fence_ends.values().any(StepEnd::is_done);
+        (must_be_lossless && !is_fenced_or_pending && context.now_ms >= self.fence_again_ms).then(|| {
             self.fence_again_ms = context.now_ms + FENCE_AGAIN_MS;
             self.fence_everywhere(context)
         })
     }
 
-    /// One try failed: the next one, or the candidate is closed again.
+    /// Handles a failed attempt: schedules a retry, makes the candidate read-only again or fails the
+    /// recovery.
     fn failed_try(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
         self.tries += 1;
-        // A group of which a node does not know that yet: the next recovery promotes whoever else is there.
-        let may_close = !self.was_written_to && context.state.feature_level >= TAKE_BACK_LEVEL;
-        if self.tries < TRIES && !(may_close && self.pause_is_over(context)) {
+        // If a node does not understand `TakeBack` yet, this recovery fails and the next one promotes another
+        // replica.
+        let may_take_back = !self.was_written_to && context.state.feature_level >= TAKE_BACK_LEVEL;
+        if self.tries < TRIES && !(may_take_back && self.pause_is_over(context)) {
             self.try_again_ms = Some(context.now_ms + AGAIN_MS);
-            // The proof waits for an acknowledgement, and holds up whatever follows it there: an acker may have been stopped since.
+            // An acker may have stopped meanwhile. The test write then waits for an acknowledgement and
+            // blocks later steps on the candidate, so point the ackers at it again.
             return if self.tries == 1 { self.point_ackers(context) } else { Vec::new() };
         }
-        if !may_close {
+        if !may_take_back {
             return self.finish(Ending::Failed, why, context);
         }
         self.taking_back = Some(why);
@@ -159,7 +167,7 @@ impl Machine {
         self.run(Purpose::Close, self.decided().candidate, action, QUICK_MS)
     }
 
-    /// The next try, where it is due.
+    /// Retries the current step if its retry is due.
     pub(super) fn try_again(&mut self, context: &Context<'_>) -> Vec<Effect> {
         if self.try_again_ms.take_if(|at| context.now_ms >= *at).is_none() {
             return Vec::new();
@@ -173,8 +181,11 @@ impl Machine {
         }
     }
 
-    /// It is closed, or not. Whoever wrote there has proven it better than a row of ours: then it is opened again. What is not
-    /// known to be closed is fenced by whoever hears it, once this recovery has failed.
+    /// Handles the attempt to make the candidate read-only again after a failed promotion.
+    ///
+    /// If clients have already committed on it, a rollback would lose their writes, so the promotion is
+    /// retried. If read-only cannot be confirmed, the recovery fails, and the first node that reaches the
+    /// candidate fences it.
     pub(super) fn close_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         let Some(why) = self.taking_back.take() else { return Vec::new() };
         let Some(facts) = end.facts() else {
@@ -186,7 +197,7 @@ impl Machine {
             }
             return self.finish(
                 Ending::Failed,
-                format!("{why}; nor could it be closed again: {end}"),
+                format!("{why}; making it read-only again also failed: {end}"),
                 context,
             );
         };
@@ -204,7 +215,7 @@ impl Machine {
         vec![Effect::Propose(Change::TakeBack { recovery: self.recovery.id, why })]
     }
 
-    /// The log has it: nothing was promoted, and something else can be done.
+    /// Handles the commit of `TakeBack`, after which the recovery is before its point of no return again.
     pub(super) fn taken_back(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let Some(why) = self.taking_back.take() else { return Vec::new() };
         (self.intent_committed, self.detached) = (false, false);
@@ -219,10 +230,13 @@ impl Machine {
         match self.propose_next(why.clone(), context) {
             Some(next) => vec![next],
             None if waited >= self.policy.drain_max_ms => self.start_undo(
-                format!("{} was tried for {waited} ms, and nobody else is left: {why}", candidate.address),
+                format!(
+                    "{} could not be promoted within {waited} ms, and there is no other candidate: {why}",
+                    candidate.address
+                ),
                 context,
             ),
-            // Time for the old primary to be heard of, should it be back.
+            // The delay gives the nodes time to report an old primary that has come back.
             None => {
                 self.drain_again_ms = Some(context.now_ms + ANEW_MS);
                 Vec::new()
