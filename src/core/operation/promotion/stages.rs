@@ -1,4 +1,4 @@
-//! The stages, each: how it starts, what ends it.
+//! The stages `Clear`, `Revoke`, `Fence`, `Decide`, `Repoint` and `Finish`.
 
 use std::collections::BTreeSet;
 
@@ -18,19 +18,20 @@ use crate::{
     model::server::ServerId,
 };
 
-/// Bound of one statement that should take milliseconds.
+/// Timeout of a statement that normally takes milliseconds.
 pub(super) const QUICK_MS: u64 = 3_000;
-/// What a receiver's stop may take beyond the deadline of revocation, where without it nobody can be promoted: MySQL stops
-/// one that tries to connect to a silent host in 2.0 to 2.3 s (measured on 9.7).
+/// Extra time beyond `revoke_deadline_ms` for stopping a receiver, used if no replica can be promoted without
+/// it. MySQL needs 2.0 to 2.3 s to stop a receiver that is connecting to an unresponsive host (measured on
+/// 9.7).
 const SLOW_STOP_MS: u64 = 2_500;
-/// Once the first of these has ended: how long the others are waited for. They began together and take the same time, and what
-/// they hold may be more.
+/// How long to wait for the other slow stops after the first one has ended. They started together and take
+/// about as long, and those replicas may have more transactions.
 const SLOW_STOPS_APART_MS: u64 = 500;
-/// Bound of pointing a replica, its connection included.
+/// Timeout for pointing a replica at a source, including the time that it takes to connect.
 pub(super) const POINT_MS: u64 = 15_000;
 
 impl Machine {
-    // ---- Clear: a successor makes sure that no predecessor's session is left on a server it will use.
+    // ---- Clear: kill earlier leaders' sessions on every server that this recovery will use.
 
     pub(super) fn start_clear(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let mut targets: Vec<Target> = self.recovery.revoked.iter().map(|r| r.target.clone()).collect();
@@ -44,7 +45,7 @@ impl Machine {
         self.clear(targets, context)
     }
 
-    /// Sees every other node's session gone from these.
+    /// Kills the other nodes' executor sessions on `targets` and waits until they are gone.
     pub(super) fn clear(&mut self, mut targets: Vec<Target>, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Clear, context.now_ms);
         targets.sort_by(|a, b| a.server.cmp(&b.server));
@@ -66,7 +67,10 @@ impl Machine {
         context: &Context<'_>,
     ) -> Vec<Effect> {
         if !end.is_done() {
-            self.left_behind.insert(server.clone(), format!("a predecessor's session may live on: {end}"));
+            self.left_behind.insert(
+                server.clone(),
+                format!("a session of an earlier leader may still be open on it: {end}"),
+            );
         }
         if self.waiting_for(Purpose::Clear) {
             return Vec::new();
@@ -74,7 +78,7 @@ impl Machine {
         self.start_work(context)
     }
 
-    // ---- Revoke, and the fence from every node beside it.
+    // ---- Revoke: stop the receivers while every node tries to fence the old primary.
 
     pub(super) fn start_revoke(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Revoke, context.now_ms);
@@ -118,14 +122,17 @@ impl Machine {
         Effect::FenceEverywhere { step, deadline_ms: self.policy.revoke_deadline_ms }
     }
 
-    /// Servers on which a predecessor's session may live on are no candidates and are not touched.
+    /// Drops the replicas on which an earlier leader's session may still be open. They are neither candidates
+    /// nor changed.
     fn usable(&self, revoked: Vec<Revoked>) -> Vec<Revoked> {
         revoked.into_iter().filter(|r| !self.left_behind.contains_key(&r.target.server)).collect()
     }
 
-    /// Revocation is over when every receiver's stop ended, or at its deadline when those that ended are enough, or a moment
-    /// after the first that ended later; the fence
-    /// when every node's attempt ended or its own short deadline passed. Then, and only then, the sets are judged.
+    /// Chooses the candidate once the receivers are stopped and the fence has settled, and never earlier.
+    ///
+    /// The wait for the receivers ends when all have stopped, at `revoke_deadline_ms` if those that stopped
+    /// suffice, or shortly after the first late one stops. The wait for the fence ends when one attempt
+    /// succeeds, all have ended, or `fence_deadline_ms` passes.
     pub(super) fn maybe_decide(&mut self, context: &Context<'_>) -> Vec<Effect> {
         if !matches!(self.stage, Stage::Revoke | Stage::Fence) {
             return Vec::new();
@@ -133,8 +140,8 @@ impl Machine {
         if self.awaits_cut_off {
             return self.after_cut_off(context);
         }
-        if let Some(how) = self.alive_and_fenced() {
-            return self.start_undo(how, context);
+        if let Some(reason) = self.alive_and_fenced() {
+            return self.start_undo(reason, context);
         }
         if self.waiting_for_stops(context) && !self.stops_are_overdue(context) {
             return Vec::new();
@@ -154,27 +161,32 @@ impl Machine {
         }
     }
 
-    /// A witness that tries to connect to a silent host stops slowly (MySQL): it is waited for only where the decision needs
-    /// it, or a person asked: the primary may be alive then, and have sent it more since it was looked at.
+    /// Returns whether a receiver is still being stopped.
+    ///
+    /// The canary replica is not counted, because MySQL is slow to stop a receiver that is connecting to an
+    /// unresponsive host. It is waited for only if the decision needs it or an operator requested the
+    /// failover. In that case the primary may be alive and may have sent it more since the last probe.
     fn waiting_for_stops(&self, context: &Context<'_>) -> bool {
-        let witness = context.state.clusters.get(&self.recovery.cluster).and_then(|c| c.witness.as_ref());
-        let witness = witness.filter(|_| self.recovery.requested_by.is_none());
+        let canary = context.state.clusters.get(&self.recovery.cluster).and_then(|c| c.witness.as_ref());
+        let canary = canary.filter(|_| self.recovery.requested_by.is_none());
         let mut stopping = self.running.values().filter(|r| r.purpose == Purpose::Revoke);
-        stopping.any(|r| witness.is_none_or(|w| w.target.server != r.step.target.server))
+        stopping.any(|r| canary.is_none_or(|c2| c2.target.server != r.step.target.server))
     }
 
-    /// Whether one that is still being stopped may hold what this decision would lose.
+    /// Returns whether a replica that is still being stopped may have transactions that `decision` would
+    /// lose.
     fn may_miss(&self, decision: &Decision) -> bool {
         let mut stopping = self.running.values().filter(|r| r.purpose == Purpose::Revoke);
         stopping.any(|r| {
-            let mark = self.sets.marks.get(&r.step.target.server);
-            !decision.lost.is_empty() || mark.is_some_and(|mark| !decision.must_hold.contains(&mark.held))
+            let watermark = self.sets.marks.get(&r.step.target.server);
+            !decision.lost.is_empty()
+                || watermark.is_some_and(|watermark| !decision.must_hold.contains(&watermark.held))
         })
     }
 
     fn stops_are_overdue(&self, context: &Context<'_>) -> bool {
-        let together = self.late_stop_ms.is_none_or(|at| context.now_ms >= at + SLOW_STOPS_APART_MS);
-        self.revocation_is_late(context) && (together || planted(Mistake::FirstSlowStopWins))
+        let grace_is_over = self.late_stop_ms.is_none_or(|at| context.now_ms >= at + SLOW_STOPS_APART_MS);
+        self.revocation_is_late(context) && (grace_is_over || planted(Mistake::FirstSlowStopWins))
     }
 
     pub(super) fn note_late_stop(&mut self, context: &Context<'_>) {
@@ -194,16 +206,19 @@ impl Machine {
         all || fenced || waited
     }
 
-    /// A fence that succeeded in an automatic failover means that the primary lives: nothing may be promoted (P4).
+    /// Returns a reason to roll back if the fence of an automatic failover succeeded. The primary is then
+    /// alive, and no replica may be promoted (P4).
     fn alive_and_fenced(&self) -> Option<String> {
         if self.recovery.kind != Kind::Failover || stalled::commits_were_stalled(&self.recovery) {
             return None;
         }
         let node = self.fence_ends.iter().find(|(_, end)| end.is_done()).map(|(node, _)| node)?;
-        Some(format!("the old primary is alive: node {node} could fence it, and nothing was promoted"))
+        Some(format!(
+            "the old primary is alive (node {node} was able to fence it), so no replica was promoted"
+        ))
     }
 
-    // ---- Switchover: the old primary read-only, everybody's sets.
+    // ---- Fence (switchover): make the old primary read-only and read all GTID sets.
 
     pub(super) fn start_fence(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Fence, context.now_ms);
@@ -215,7 +230,8 @@ impl Machine {
         let old = self.recovery.old_primary.clone();
         self.touched.insert(old.server.clone());
         self.paused_ms.get_or_insert(context.now_ms);
-        // Commits that come while it waits for running ones are held up as well. The server counts in whole seconds.
+        // New commits are blocked while the statement waits for running ones, so the wait counts towards the
+        // write pause. The server takes the timeout in whole seconds.
         let wait_ms = self.in_pause(self.policy.switchover_pause_ms, context);
         let lock_wait_s = wait_ms.div_ceil(1_000).max(1);
         let deadline = wait_ms + 1_000;
@@ -243,9 +259,10 @@ impl Machine {
         match end {
             StepEnd::Done(report) => {
                 let Some(facts) = report.facts else {
-                    return self.start_undo("the old primary's set could not be read".into(), context);
+                    return self.start_undo("the old primary's GTID set could not be read".into(), context);
                 };
-                // Below that level the waiver is not in the log, and only the check before the start counts.
+                // Below this feature level the waiver is not in the log, so only the check before the start
+                // applies.
                 let is_waived = self.recovery.waived.contains(&Waiver::PreparedXa)
                     || context.state.feature_level < DESIRED_STATE_LEVEL;
                 if report.note.contains(PREPARED_XA) && !is_waived {
@@ -256,7 +273,9 @@ impl Machine {
             }
             other if self.recovery.kill_writers && !self.kill_tried => {
                 self.kill_tried = true;
-                self.not_undone.push(format!("read-only at the first try: {other}"));
+                self.not_undone.push(format!(
+                    "writers were killed after the first attempt to set read-only failed ({other})"
+                ));
                 vec![self.run(Purpose::KillWriters, step.target.clone(), Action::KillWriters, QUICK_MS)]
             }
             other => self.start_undo(
@@ -276,10 +295,10 @@ impl Machine {
     // ---- Decide.
 
     fn start_decide(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        // The other nodes' marks came in after it began.
+        // The other nodes' GTID watermarks arrive after the recovery has started.
         self.sets.marks = context.known.marks.clone();
         match choose::decide(context.state, &self.recovery, &self.sets) {
-            // Whoever is still being stopped may be the one that is needed.
+            // A replica that is still being stopped may be the one that is needed.
             Err(_) if self.waiting_for(Purpose::Revoke) => Vec::new(),
             Ok(decision) if self.may_miss(&decision) && !self.stops_are_overdue(context) => Vec::new(),
             Ok(decision) => {
@@ -295,7 +314,8 @@ impl Machine {
         }
     }
 
-    /// A successor goes by the committed decision when the candidate is there and still holds what it must.
+    /// Continues with an earlier leader's committed decision if the candidate is reachable and still has the
+    /// required transactions. Otherwise rolls back.
     fn resume_decision(&mut self, decision: Decision, context: &Context<'_>) -> Vec<Effect> {
         if let Some(why) = self.acknowledged_since(&decision, context) {
             return self.start_undo(why, context);
@@ -316,13 +336,13 @@ impl Machine {
         match holds {
             true => self.start_drain(context),
             false => self.start_undo(
-                format!("the chosen server {} is not there with what it held", candidate.address),
+                format!("the chosen candidate {} is unreachable or has lost transactions", candidate.address),
                 context,
             ),
         }
     }
 
-    // ---- Re-point.
+    // ---- Repoint.
 
     pub(super) fn start_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Repoint, context.now_ms);
@@ -330,7 +350,7 @@ impl Machine {
         let done: BTreeSet<ServerId> = self.repointed.clone();
         let mut effects = Vec::new();
         for sibling in decision.siblings.iter().filter(|s| !done.contains(&s.target.server)) {
-            // A replica that this process has not read may be ahead of the new primary.
+            // A replica that this node has not read may be ahead of the new primary.
             let is_unread = !self.is_switchover()
                 && context.state.feature_level >= DESIRED_STATE_LEVEL
                 && !self.sets.facts.contains_key(&sibling.target.server);
@@ -355,13 +375,14 @@ impl Machine {
         effects
     }
 
-    /// Starts to re-point a replica. One that is ahead of the new primary is left behind instead: the rejoin task that it then
-    /// gets compares it with the primary and quarantines it.
+    /// Starts to point a replica at the new primary. A replica that is ahead of it is left behind instead,
+    /// and gets a rejoin task that compares it with the primary and quarantines it.
     fn repoint_unless_ahead(&mut self, decision: &Decision, sibling: &Revoked) -> Option<Effect> {
         let server = &sibling.target.server;
         let facts = self.sets.facts.get(server).filter(|_| !self.is_switchover());
         if let Some(ahead) = facts.and_then(|facts| ahead::by(&self.recovery.old_primary, decision, facts)) {
-            self.left_behind.insert(server.clone(), format!("it holds {ahead}, which the new primary lacks"));
+            self.left_behind
+                .insert(server.clone(), format!("it has transactions that the new primary lacks ({ahead})"));
             let seconds = decision.special.delay_to_restore(server)?;
             let restore = Action::RestoreDelay { channel: sibling.channel.clone(), seconds };
             return Some(self.run(Purpose::Repoint, sibling.target.clone(), restore, QUICK_MS));
@@ -374,7 +395,8 @@ impl Machine {
         })
     }
 
-    /// The new primary's channel from the old one stands, and was not forgotten where a backup's lock held that off.
+    /// Handles the second attempt to remove the new primary's stopped channel from the old primary. A
+    /// backup's lock can block the first attempt, in `Commit`.
     pub(super) fn forget_ended(&mut self, end: &StepEnd, context: &Context<'_>) -> Vec<Effect> {
         self.forgotten = end.facts().is_some_and(|facts| facts.channels.is_empty());
         self.maybe_finish_repoint(context)
@@ -387,7 +409,8 @@ impl Machine {
         }
     }
 
-    /// The old primary, and a candidate that was passed over: its semi-sync source side may be on, and goes off first.
+    /// Returns whether `server` is the old primary or a rejected candidate. Either may be enabled as a
+    /// semi-sync source, which must be disabled before it is repointed.
     fn was_source(&self, server: &ServerId) -> bool {
         server == &self.recovery.old_primary.server
             || self.recovery.passed_over.iter().any(|passed| &passed.server == server)
@@ -396,7 +419,8 @@ impl Machine {
     fn repoint_step(&mut self, decision: &Decision, sibling: &Revoked) -> Effect {
         let old = sibling.target.server == self.recovery.old_primary.server;
         let acker = decision.semi_sync_acks.is_some();
-        // A former MariaDB primary has no slave position, or a stale one: it resumes from its own binlog's end.
+        // A former MariaDB primary has no `gtid_slave_pos`, or a stale one, so it resumes from the end of its
+        // own binlog.
         let position = old.then(|| decision.must_hold.position().to_string());
         let channel = if old { String::new() } else { sibling.channel.clone() };
         let action = self.point_at(&decision.candidate, &channel, acker.then_some(true), position);
@@ -426,7 +450,7 @@ impl Machine {
                 self.sets.facts.extend(report.facts.map(|facts| (server.clone(), *facts)));
                 effects.extend(sibling.and_then(|sibling| self.repoint_unless_ahead(&decision, sibling)));
             }
-            // Only for a replica that is ahead is this the last step. It stays left behind.
+            // This is the last step only for a replica that is ahead, which stays left behind.
             (Action::RestoreDelay { .. }, StepEnd::Done(_)) => {}
             (_, StepEnd::Done(_)) => {
                 self.repointed.insert(server.clone());
@@ -444,7 +468,7 @@ impl Machine {
         let decision = self.decided();
         let mut reason = format!("{} is the primary", decision.candidate.address);
         if !decision.lost.is_empty() {
-            reason += &format!("; known lost: {}", decision.lost);
+            reason += &format!("; transactions known to be lost: {}", decision.lost);
         }
         if let Some(catch_up) = decision.catch_up() {
             reason += &format!("; it caught up from {}", catch_up.donor.address);
@@ -453,30 +477,31 @@ impl Machine {
             }
         }
         if decision.unprotected.is_some() {
-            reason += "; unprotected: semi-sync is off";
+            reason += "; semi-sync is off, so new commits are unprotected";
         }
         if !self.forgotten {
-            reason += "; its channel from the old primary is stopped, and is forgotten as soon as it can be";
+            reason += "; its channel from the old primary is stopped and will be removed as soon as possible";
         }
         if !self.left_behind.is_empty() {
-            reason += &format!("; {} left behind", self.left_behind.len());
+            reason += &format!("; replicas left behind: {}", self.left_behind.len());
         }
         self.finish(Ending::Succeeded, reason, context)
     }
 
     pub(super) fn finish(&mut self, ending: Ending, reason: String, context: &Context<'_>) -> Vec<Effect> {
-        // A predecessor that died past the point of no return may have sent it too.
-        let told = self.stage >= Stage::Writable || self.resumed && self.intent_committed;
-        let candidate_open = ending == Ending::Failed && told && self.stage < Stage::Repoint;
+        // An earlier leader that died after the point of no return may also have sent `MakeWritable`.
+        let writable_was_sent = self.stage >= Stage::Writable || self.resumed && self.intent_committed;
+        let candidate_open = ending == Ending::Failed && writable_was_sent && self.stage < Stage::Repoint;
         self.enter(Stage::Finish, context.now_ms);
         let reason = match (ending, self.fences.may_still_land()) {
             (Ending::Failed, _) if candidate_open => format!(
-                "{reason}; {} may take writes, or may yet: it is fenced as soon as it answers",
+                "{reason}; {} may be writable, now or later, and will be fenced as soon as it responds",
                 self.decided().candidate.address
             ),
             (Ending::Failed, true) => {
                 format!(
-                    "{reason}; the old primary is fenced, or may be once it answers: nothing opens it again"
+                    "{reason}; the old primary is fenced, or may be once it responds, and will not \
+                     be made writable automatically"
                 )
             }
             _ => reason,
@@ -495,7 +520,7 @@ impl Machine {
     // ---- Shared.
 
     pub(super) fn decided(&self) -> Decision {
-        self.decision.clone().expect("stages from Drain on are entered with a decision")
+        self.decision.clone().expect("a decision must exist from the Drain stage on")
     }
 
     pub(super) fn point_at(

@@ -1,4 +1,5 @@
-//! Barriers and resumption, driven event by event against a small world that answers every effect.
+//! Tests of the order of stages and of takeovers. They drive the machine event by event against a fake
+//! cluster.
 
 mod catch_up;
 mod drain;
@@ -16,7 +17,7 @@ use super::*;
 use crate::core::plan::marks::Remembered;
 
 #[test]
-fn a_failover_passes_its_barriers_in_order() {
+fn failover_runs_its_stages_in_order() {
     let mut world = World::new(Kind::Failover, None);
     assert!(world.run(false));
     let order = [
@@ -38,19 +39,19 @@ fn a_failover_passes_its_barriers_in_order() {
 }
 
 #[test]
-fn semi_sync_ackers_follow_the_candidate_before_it_is_writable() {
+fn ackers_connect_to_the_candidate_before_it_is_writable() {
     let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3), id(4)])));
     assert!(world.run(false));
     assert!(world.position("point") < world.position("make_writable"), "{:?}", world.trace);
     assert!(world.position("enable_semi_sync_source") < world.position("make_writable"));
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
-    // On record from the publication on: what held before was the old primary's.
+    // Publishing the new primary replaces the durability record, which described the old one.
     let durability = world.state.clusters[&ClusterId("c".into())].durability.clone();
     assert_eq!(durability, Durability::SemiSync { acks: 1, ackers: vec![id(3), id(4)] });
 }
 
 #[test]
-fn the_one_that_received_most_is_promoted() {
+fn replica_that_received_most_is_promoted() {
     let mut world = World::new(Kind::Failover, None);
     world.facts.insert(id(4), facts(4, &format!("{OLD}:1-8"), &format!("{OLD}:1-12")));
     assert!(world.run(false));
@@ -62,29 +63,29 @@ fn the_one_that_received_most_is_promoted() {
 #[test]
 fn a_server_with_several_sources_is_never_promoted() {
     let mut world = World::new(Kind::Failover, None);
-    let most = facts(2, &format!("{OLD}:1-10"), &format!("{OLD}:1-20"));
-    let mut channels = most.channels.clone();
+    let most_advanced = facts(2, &format!("{OLD}:1-10"), &format!("{OLD}:1-20"));
+    let mut channels = most_advanced.channels.clone();
     channels.insert(
         0,
         Channel { name: "other".into(), source: Address::new("elsewhere", 3306), ..channels[0].clone() },
     );
-    world.facts.insert(id(2), ServerFacts { channels, ..most });
+    world.facts.insert(id(2), ServerFacts { channels, ..most_advanced });
     assert!(world.run(false));
     let primary = world.state.clusters[&ClusterId("c".into())].primary.clone();
     assert!(primary.is_some() && primary != Some(id(2)), "{primary:?}");
     let decision = world.recovery().decision.as_ref().unwrap();
-    let passed = decision.considered.iter().find(|c| c.server == id(2)).unwrap();
-    assert!(!passed.chosen && passed.why.contains("2 sources"), "{}", passed.why);
+    let rejected = decision.considered.iter().find(|c| c.server == id(2)).unwrap();
+    assert!(!rejected.chosen && rejected.why.contains("2 sources"), "{}", rejected.why);
 }
 
-/// What a voter tells while the receivers are being stopped.
+/// Makes another voter report a GTID watermark while the receivers are being stopped.
 fn told_meanwhile(world: &mut World, server: u32, held: &str) {
     world.told =
         Some(Marks::from([(id(server), Remembered { held: set(held), caught_up: BTreeSet::from([1]) })]));
 }
 
 #[test]
-fn what_another_node_saw_a_server_hold_counts_though_the_leader_restarted() {
+fn another_nodes_watermark_counts_after_a_leader_restart() {
     let mut world = World::new(Kind::Failover, None);
     world.known.marks.clear();
     told_meanwhile(&mut world, 2, &format!("{OLD}:1-12"));
@@ -95,7 +96,7 @@ fn what_another_node_saw_a_server_hold_counts_though_the_leader_restarted() {
 }
 
 #[test]
-fn an_acker_that_lost_what_it_held_is_unknown() {
+fn acker_below_its_watermark_cancels_the_failover() {
     let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
     told_meanwhile(&mut world, 2, &format!("{OLD}:1-12"));
     assert!(world.run(false));
@@ -105,7 +106,7 @@ fn an_acker_that_lost_what_it_held_is_unknown() {
 }
 
 #[test]
-fn what_nobody_received_is_recorded_as_lost() {
+fn transactions_that_no_replica_received_are_recorded_as_lost() {
     let mut world = World::new(Kind::Failover, None);
     world.known.old_primary = Some(set(&format!("{OLD}:1-13")));
     assert!(world.run(false));
@@ -113,7 +114,7 @@ fn what_nobody_received_is_recorded_as_lost() {
 }
 
 #[test]
-fn enough_unreached_ackers_stop_a_semi_sync_failover_and_undo_it() {
+fn semi_sync_failover_is_rolled_back_if_too_many_ackers_are_unreachable() {
     let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
     let unknown = StepEnd::Unknown { why: "time-out".into() };
     world.ends.insert(("stop_receiver", id(3)), unknown);
@@ -122,12 +123,15 @@ fn enough_unreached_ackers_stop_a_semi_sync_failover_and_undo_it() {
     assert!(world.recovery().reason.contains("not reached"), "{}", world.recovery().reason);
     assert!(world.trace.iter().all(|t| !t.starts_with("make_writable")));
     assert!(world.trace.contains(&"start_receiver db2".to_owned()));
-    assert!(world.trace.contains(&"start_receiver db3".to_owned()), "an unknown end is undone too");
-    assert!(world.state.blocks.is_empty(), "a recovery that did not complete leaves no block");
+    assert!(
+        world.trace.contains(&"start_receiver db3".to_owned()),
+        "a step with an unknown result is rolled back too"
+    );
+    assert!(world.state.blocks.is_empty(), "an incomplete recovery must not start a cooldown");
 }
 
 #[test]
-fn a_primary_that_could_be_fenced_is_alive_and_is_opened_again() {
+fn successful_fence_cancels_the_failover_and_is_undone() {
     let mut world = World::new(Kind::Failover, None);
     world.fence = StepEnd::Done(StepReport::default());
     assert!(world.run(false));
@@ -136,10 +140,10 @@ fn a_primary_that_could_be_fenced_is_alive_and_is_opened_again() {
     assert!(world.trace.iter().all(|t| !t.starts_with("make_writable")));
 }
 
-/// Else it would be called rejoined when it reaches a primary that was replaced meanwhile, and received there what nobody
-/// else holds (simulation, seed 408969).
+/// Otherwise the server would count as rejoined once it connected to the replaced primary, where it could
+/// receive transactions that no other server has (simulation seed 408969).
 #[test]
-fn whoever_is_being_pointed_at_the_replaced_primary_is_compared_anew() {
+fn server_rejoining_the_replaced_primary_is_compared_again() {
     let mut world = World::new(Kind::Failover, None);
     let order = StandingOrder {
         id: 7,
@@ -160,10 +164,10 @@ fn whoever_is_being_pointed_at_the_replaced_primary_is_compared_anew() {
     assert!(matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
 }
 
-/// Found by the simulation (seed 3000084): its machine was started anew after its receiver had been stopped, and it
-/// acknowledged what the old primary, back as well, committed from then on.
+/// The acker's host restarts after its receiver was stopped. It then acknowledges new commits of the old
+/// primary, which has also come back (simulation seed 3000084).
 #[test]
-fn an_acker_that_received_more_after_it_was_seen_stopped_ends_the_failover() {
+fn acker_that_receives_more_after_its_stop_cancels_the_failover() {
     let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("point", id(4)), StepEnd::Refused { why: "nothing listens there".into() });
     let held = |to: u32| {
@@ -186,9 +190,9 @@ fn an_acker_that_received_more_after_it_was_seen_stopped_ends_the_failover() {
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
 }
 
-/// Its machine lost power behind the point of no return.
+/// The candidate's host loses power after the point of no return.
 #[test]
-fn a_candidate_that_lost_what_it_must_hold_is_not_published() {
+fn candidate_that_lost_required_transactions_is_not_published() {
     let mut world = World::new(Kind::Failover, None);
     let mut shorter = facts(2, &format!("{OLD}:1-9"), "");
     (shorter.read_only, shorter.super_read_only) = (false, Some(false));
@@ -206,7 +210,7 @@ fn a_candidate_that_lost_what_it_must_hold_is_not_published() {
 }
 
 #[test]
-fn a_write_that_cannot_be_proven_is_never_a_success() {
+fn failed_test_write_fails_the_recovery() {
     let mut world = World::new(Kind::Failover, None);
     world.ends.insert(("verify_write", id(2)), StepEnd::Refused { why: "read only".into() });
     assert!(world.run(false));
@@ -214,26 +218,30 @@ fn a_write_that_cannot_be_proven_is_never_a_success() {
     assert!(world.trace.iter().all(|t| t != "publish"));
 }
 
-/// Found by the simulation: the statement landed later, another server was promoted meanwhile, and both took writes.
+/// Otherwise the statement could run late, after another server was promoted, and both would accept writes.
 #[test]
-fn a_candidate_that_may_take_writes_is_fenced_before_another_is_promoted() {
+fn possibly_writable_candidate_is_fenced_before_another_is_promoted() {
     for action in ["make_writable", "verify_write"] {
         let mut world = World::new(Kind::Failover, None);
         world.ends.insert((action, id(2)), StepEnd::Unknown { why: "no answer within 2000 ms".into() });
         assert!(world.run(false));
         let recovery = world.recovery().clone();
         assert_eq!(recovery.ending, Some(Ending::Failed));
-        assert!(recovery.reason.contains("db2:3306 may take writes"), "{}", recovery.reason);
+        assert!(recovery.reason.contains("db2:3306 may be writable"), "{}", recovery.reason);
         let cluster = &world.state.clusters[&recovery.cluster];
         assert_eq!(cluster.primary, Some(id(1)), "nothing was published");
-        assert_eq!(cluster.members[&id(2)].state, MemberState::Replaced, "no candidate of the next one");
+        assert_eq!(
+            cluster.members[&id(2)].state,
+            MemberState::Replaced,
+            "it must not be a candidate in the next recovery"
+        );
         let ordered: Vec<_> = world.state.orders.values().map(|o| (&o.target.server, &o.stage)).collect();
         assert_eq!(ordered, [(&id(2), &OrderStage::Waiting)]);
     }
 }
 
 #[test]
-fn a_candidate_that_was_never_told_to_take_writes_stays_a_candidate() {
+fn candidate_that_was_never_made_writable_stays_eligible() {
     let mut world = World::new(Kind::Failover, None);
     world.ends.insert(("detach", id(2)), StepEnd::Refused { why: "still applying".into() });
     assert!(world.run(false));
@@ -260,13 +268,12 @@ fn a_switchover_that_cannot_fence_is_undone() {
     world.ends.insert(("make_read_only", id(1)), StepEnd::Refused { why: "lock wait timeout".into() });
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
-    assert!(!world.trace.contains(&"unfence db1".to_owned()), "refused: nothing was changed");
+    assert!(!world.trace.contains(&"unfence db1".to_owned()), "a refused fence changed nothing");
 }
 
-/// P4: whatever the step before which the leader died, the next one ends it: forward past the point of no return or
-/// with a decision, and exactly once.
+/// P4: no matter before which step the leader dies, the next leader finishes the recovery exactly once.
 #[test]
-fn a_successor_ends_it_wherever_the_leader_died() {
+fn next_leader_finishes_the_recovery_from_any_step() {
     let points = [
         "stop_receiver",
         "decide_promotion",
@@ -317,7 +324,7 @@ fn a_stale_leaders_commands_change_nothing() {
 }
 
 #[test]
-fn a_cancelled_one_is_undone_before_the_point_of_no_return_only() {
+fn cancel_takes_effect_only_before_the_point_of_no_return() {
     let mut world = World::new(Kind::Failover, None);
     world.dies_before = Some("make_writable");
     assert!(!world.run(false));
@@ -334,10 +341,10 @@ fn a_cancelled_one_is_undone_before_the_point_of_no_return_only() {
     );
 }
 
-/// MySQL takes 2.0 s and more to stop a receiver that tries to connect to a silent host: longer than the deadline of
-/// revocation. Where nobody else is left that is waited for; where somebody is, it is not.
+/// MySQL needs 2 s or more to stop a receiver that is connecting to an unresponsive host, which exceeds
+/// `revoke_deadline_ms`. The failover waits for such a stop only if it has no other candidate.
 #[test]
-fn slow_stops_are_waited_for_where_nobody_could_be_promoted_without_them() {
+fn slow_stops_are_awaited_only_if_there_is_no_other_candidate() {
     for slow in [vec![2, 3, 4], vec![4]] {
         let mut world = World::new(Kind::Failover, None);
         let effects = world.feed(Event::Begin { resumed: false });
@@ -358,7 +365,7 @@ fn slow_stops_are_waited_for_where_nobody_could_be_promoted_without_them() {
         world.wait(1_450);
         assert!(
             !world.trace.contains(&"decide_promotion".to_owned()),
-            "before the deadline all are waited for"
+            "all stops are awaited until the deadline"
         );
         world.wait(600);
         assert_eq!(world.trace.contains(&"decide_promotion".to_owned()), slow.len() < 3, "{slow:?}");
@@ -368,16 +375,16 @@ fn slow_stops_are_waited_for_where_nobody_could_be_promoted_without_them() {
     }
 }
 
-/// All three receivers were connecting, and their stops end one after the other. The first holds least, and is not promoted for
-/// having been first; the last never ends, and is not waited for.
+/// All three receivers were connecting, and their stops end one after another. The first replica has the
+/// fewest transactions and must not win by being first. The last stop never ends and is not awaited.
 #[test]
-fn of_slow_stops_the_first_to_end_is_not_preferred() {
+fn first_slow_stop_to_end_is_not_preferred() {
     let mut world = World::new(Kind::Failover, None);
     let effects = world.feed(Event::Begin { resumed: false });
-    let of = |n: u32| move |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.target.server == id(n));
-    let (first, rest): (Vec<Effect>, Vec<Effect>) = effects.into_iter().partition(of(2));
-    let (second, rest): (Vec<Effect>, Vec<Effect>) = rest.into_iter().partition(of(3));
-    let (_never, rest): (Vec<Effect>, Vec<Effect>) = rest.into_iter().partition(of(4));
+    let runs_on = |n: u32| move |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.target.server == id(n));
+    let (first, rest): (Vec<Effect>, Vec<Effect>) = effects.into_iter().partition(runs_on(2));
+    let (second, rest): (Vec<Effect>, Vec<Effect>) = rest.into_iter().partition(runs_on(3));
+    let (_never, rest): (Vec<Effect>, Vec<Effect>) = rest.into_iter().partition(runs_on(4));
     world.facts.insert(id(2), facts(2, &format!("{OLD}:1-8"), &format!("{OLD}:1-8")));
     world.settle(rest);
     world.wait(2_000);
@@ -391,10 +398,10 @@ fn of_slow_stops_the_first_to_end_is_not_preferred() {
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded), "{:?}", world.trace);
 }
 
-/// MariaDB tells of what was received as a place only: what an acker applies of it while it is pointed shows then for the first
-/// time.
+/// MariaDB reports only the last received GTID. Earlier GTIDs first appear when the acker applies them, and
+/// must not be mistaken for newly received ones.
 #[test]
-fn what_an_acker_had_passed_was_not_received_since() {
+fn mariadb_gtids_below_the_known_position_are_not_new() {
     let maria = |text: &str| crate::model::gtid::GtidSet::parse(Flavor::MariaDb, text).unwrap();
     let read = |executed: &str, received: &str| {
         let channel = Channel { received: maria(received), ..samples::channel(Flavor::MariaDb, 1) };
@@ -425,11 +432,11 @@ fn what_an_acker_had_passed_was_not_received_since() {
     assert_eq!(since(&machine, &read("0-4-114", "0-1-122")), Some(maria("0-1-122")));
 }
 
-/// Found by a review: the node that had decided died, and an acker was started anew before its successor read it: what it
-/// acknowledged meanwhile was part of that reading.
+/// The leader dies after its decision, and an acker restarts before the next leader reads it. That reading
+/// already includes the transactions that the acker acknowledged meanwhile.
 #[test]
-fn a_successor_goes_by_no_decision_that_an_acker_has_outrun() {
-    for (executed, goes_on) in [("1-10", true), ("1-12", false)] {
+fn next_leader_drops_the_decision_if_an_acker_is_ahead_of_it() {
+    for (executed, continues) in [("1-10", true), ("1-12", false)] {
         let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
         world.dies_before = Some("drain");
         assert!(!world.run(false));
@@ -442,16 +449,16 @@ fn a_successor_goes_by_no_decision_that_an_acker_has_outrun() {
         world.machine = Machine::new(world.recovery().clone(), Policy::default(), world.now_ms);
         assert!(world.run(true));
         let recovery = world.recovery();
-        let ending = if goes_on { Ending::Succeeded } else { Ending::Cancelled };
+        let ending = if continues { Ending::Succeeded } else { Ending::Cancelled };
         assert_eq!(recovery.ending, Some(ending), "{}", recovery.reason);
-        assert_eq!(recovery.reason.contains("db3:3306 received"), !goes_on, "{}", recovery.reason);
+        assert_eq!(recovery.reason.contains("db3:3306 received"), !continues, "{}", recovery.reason);
     }
 }
 
-/// Found by the simulation (seed 6066591): one acker followed at once, and the other, which had been started anew during a drain of
-/// four seconds and had acknowledged what its old source wrote, was heard too late.
+/// One acker connects at once. The other restarted during a drain of four seconds and acknowledged writes of
+/// the old primary, so its result must be awaited (simulation seed 6066591).
 #[test]
-fn behind_a_long_drain_all_ackers_are_heard() {
+fn all_ackers_are_awaited_after_a_long_drain() {
     for is_long in [false, true] {
         let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3), id(4)])));
         if is_long {
@@ -483,30 +490,30 @@ fn behind_a_long_drain_all_ackers_are_heard() {
         assert_eq!(is_published(&world), !is_long, "{:?}", world.trace);
         world.settle(queue.into());
         world.wait(1_100);
-        assert!(is_published(&world), "it is not waited for without end: {:?}", world.trace);
+        assert!(is_published(&world), "the wait must be limited: {:?}", world.trace);
     }
 }
 
-/// Found by the simulation (seed 23030847): the acker that was not heard had been started anew, and acknowledged what the old primary
-/// wrote, which the nodes saw answer again.
+/// The slow acker has restarted and acknowledges writes of the old primary, which the nodes can reach again
+/// (simulation seed 23030847).
 #[test]
-fn while_the_old_primary_is_back_no_acker_goes_unheard() {
+fn all_ackers_are_awaited_while_the_old_primary_is_back() {
     use crate::core::{
         analysis::{Finding, Verdict},
         samples,
     };
-    let say = |world: &mut World, healthy: u64| {
-        let said = (1..=3).map(|node| match samples::dead(node).verdict {
+    let set_healthy_verdicts = |world: &mut World, healthy: u64| {
+        let verdicts = (1..=3).map(|node| match samples::dead(node).verdict {
             dead if node <= healthy => (node, Verdict { finding: Finding::Healthy, ..dead }),
             dead => (node, dead),
         });
-        world.state.verdicts.insert(ClusterId("c".into()), said.collect());
+        world.state.verdicts.insert(ClusterId("c".into()), verdicts.collect());
     };
     let hangs = |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.action.name() == "point" && step.target.server == id(4));
-    let is_past_return = |world: &World| world.trace.contains(&"record_intent".to_owned());
+    let intent_is_recorded = |world: &World| world.trace.contains(&"record_intent".to_owned());
     for healthy in 0..=3 {
         let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3), id(4)])));
-        say(&mut world, healthy);
+        set_healthy_verdicts(&mut world, healthy);
         let mut queue = VecDeque::from(world.feed(Event::Begin { resumed: false }));
         for _ in 0..100 {
             while let Some(effect) = queue.pop_front() {
@@ -517,15 +524,15 @@ fn while_the_old_primary_is_back_no_acker_goes_unheard() {
             world.now_ms += 50;
             queue.extend(world.feed(Event::Tick));
         }
-        assert_eq!(is_past_return(&world), healthy < 2, "{healthy}: {:?}", world.trace);
-        say(&mut world, 0);
+        assert_eq!(intent_is_recorded(&world), healthy < 2, "{healthy}: {:?}", world.trace);
+        set_healthy_verdicts(&mut world, 0);
         world.wait(100);
-        assert!(is_past_return(&world), "it is gone again: {:?}", world.trace);
+        assert!(intent_is_recorded(&world), "the old primary is down again: {:?}", world.trace);
     }
 }
 
 #[test]
-fn a_successor_promotes_whom_its_predecessor_had_decided_on() {
+fn next_leader_promotes_the_committed_candidate() {
     let mut world = World::new(Kind::Failover, None);
     world.dies_before = Some("drain");
     assert!(!world.run(false));
@@ -533,7 +540,7 @@ fn a_successor_promotes_whom_its_predecessor_had_decided_on() {
     (world.node, world.term, world.dies_before) = (2, 2, None);
     let recovery = world.recovery().id;
     world.commit(Change::TakeOver { recovery, evidence: vec![] });
-    // Policy would have it otherwise by now.
+    // A new decision would now prefer db3.
     let rule = crate::model::policy::PromotionRule::Prefer;
     let rule = crate::core::replicated::state::Rule { rule, by: "t".into(), until_ms: None };
     world.state.rules.insert(id(3), rule);

@@ -1,4 +1,4 @@
-//! The catch-up from a donor: its order, a change of leader, a donor that fails, and the undo.
+//! Tests of the catch-up from a donor: its order, a change of leader, a failing donor, and the rollback.
 
 use super::*;
 use crate::{
@@ -66,7 +66,7 @@ fn the_next_leader_finishes_a_catch_up() {
 }
 
 #[test]
-fn without_semi_sync_a_silent_donor_costs_what_only_it_holds() {
+fn without_semi_sync_an_unresponsive_donors_transactions_are_lost() {
     let mut world = delayed_donor(false);
     world.ends.insert(("apply_relay_log", id(3)), silent());
     assert!(world.run(false));
@@ -74,9 +74,13 @@ fn without_semi_sync_a_silent_donor_costs_what_only_it_holds() {
     assert_eq!((recovery.ending, recovery.passed_over.len()), (Some(Ending::Succeeded), 0));
     let decision = recovery.decision.as_ref().unwrap();
     assert_eq!((&decision.candidate.server, &decision.lost), (&id(2), &set(&format!("{OLD}:11-12"))));
-    assert!(recovery.left_behind[0].1.contains("which the new primary lacks"), "{:?}", recovery.left_behind);
+    assert!(recovery.left_behind[0].1.contains("that the new primary lacks"), "{:?}", recovery.left_behind);
     assert!(!world.trace.contains(&"point db3".to_owned()));
-    assert_eq!(place::left_behind(&world.state).len(), 1, "it is compared, and so quarantined");
+    assert_eq!(
+        place::left_behind(&world.state).len(),
+        1,
+        "the donor gets a rejoin task, which quarantines it"
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A candidate that does not apply in time what it received.
+//! Tests of a candidate that does not apply its relay log in time.
 
 use super::*;
 use crate::model::policy::DrainPolicy;
@@ -7,7 +7,7 @@ fn slow() -> StepEnd {
     StepEnd::Unknown { why: "still applying".into() }
 }
 
-/// db2 is chosen and does not drain.
+/// Returns a failover in which db2 is chosen and never finishes its drain.
 fn world(policy: DrainPolicy, semi_sync: bool) -> World {
     let mut world = World::new(Kind::Failover, semi_sync.then(|| (1, vec![id(2), id(3), id(4)])));
     world.ends.insert(("drain", id(2)), slow());
@@ -16,7 +16,7 @@ fn world(policy: DrainPolicy, semi_sync: bool) -> World {
     world
 }
 
-/// A machine for the recovery as it is committed now.
+/// Replaces the machine with a new one for the recovery as it is committed now.
 fn restart(world: &mut World) {
     world.machine = Machine::new(world.recovery().clone(), world.state.policy.clone(), world.now_ms);
 }
@@ -30,27 +30,27 @@ fn promoted(world: &World) -> Option<ServerId> {
 }
 
 #[test]
-fn the_next_candidate_takes_its_place_by_a_committed_decision() {
+fn slow_candidate_is_replaced_by_a_committed_decision() {
     for semi_sync in [false, true] {
         let mut world = world(DrainPolicy::NextCandidate, semi_sync);
         assert!(world.run(false));
         assert_eq!(promoted(&world), Some(id(3)), "{:?}", world.trace);
         let order = ["decide_promotion", "drain db2", "next_candidate", "drain db3", "record_intent"];
-        let places: Vec<usize> = order.iter().map(|what| world.position(what)).collect();
-        assert!(places.is_sorted(), "{:?}", world.trace);
+        let positions: Vec<usize> = order.iter().map(|entry| world.position(entry)).collect();
+        assert!(positions.is_sorted(), "{:?}", world.trace);
         let recovery = world.recovery();
         assert_eq!(recovery.passed_over.len(), 1);
         assert_eq!(recovery.passed_over[0].server, id(2));
         let decision = recovery.decision.as_ref().unwrap();
-        let passed = decision.considered.iter().find(|c| c.server == id(2)).unwrap();
-        assert!(!passed.chosen && passed.why.contains("within 10000 ms"), "{}", passed.why);
-        assert!(world.trace.contains(&"point db2".to_owned()), "it follows with the others");
+        let rejected = decision.considered.iter().find(|c| c.server == id(2)).unwrap();
+        assert!(!rejected.chosen && rejected.why.contains("within 10000 ms"), "{}", rejected.why);
+        assert!(world.trace.contains(&"point db2".to_owned()), "db2 is repointed with the other replicas");
         assert_eq!(recovery.ending, Some(Ending::Succeeded));
     }
 }
 
 #[test]
-fn nobody_is_chosen_twice() {
+fn no_candidate_is_chosen_twice() {
     let mut world = world(DrainPolicy::NextCandidate, false);
     world.ends.insert(("drain", id(3)), slow());
     assert!(world.run(false));
@@ -60,9 +60,9 @@ fn nobody_is_chosen_twice() {
     assert_eq!(passed, [&id(2), &id(3)]);
 }
 
-/// P6, and in asynchronous mode no larger loss: where nobody else holds as much, the chosen one is waited for.
+/// Replacing the candidate must not lose acknowledged writes (P6) or, without semi-sync, increase the loss.
 #[test]
-fn one_that_holds_less_is_not_the_next_and_the_first_is_waited_for() {
+fn slow_candidate_is_awaited_if_the_others_have_fewer_transactions() {
     for semi_sync in [false, true] {
         let mut world = world(DrainPolicy::NextCandidate, semi_sync);
         world.facts.insert(id(2), received(2, 12));
@@ -76,9 +76,9 @@ fn one_that_holds_less_is_not_the_next_and_the_first_is_waited_for() {
     }
 }
 
-/// Whoever was wished for by name is never silently replaced.
+/// A candidate that the operator named is never silently replaced.
 #[test]
-fn an_operators_wish_is_waited_for() {
+fn requested_candidate_is_awaited() {
     let mut world = world(DrainPolicy::NextCandidate, false);
     let recovery = world.recovery().id;
     world.state.recoveries.get_mut(&recovery).unwrap().to = Some(id(2));
@@ -88,7 +88,7 @@ fn an_operators_wish_is_waited_for() {
 }
 
 #[test]
-fn the_other_policies_choose_nobody_else() {
+fn wait_and_refuse_policies_never_replace_the_candidate() {
     let mut waiting = world(DrainPolicy::Wait, false);
     assert!(!run_until(&mut waiting, "next_candidate", 40));
     waiting.ends.clear();
@@ -101,9 +101,9 @@ fn the_other_policies_choose_nobody_else() {
     assert_eq!(promoted(&refusing), Some(id(1)));
 }
 
-/// A broken applier is looked at again, not hammered; and with another candidate at hand not waited for.
+/// A broken applier is polled at an interval, not in a tight loop.
 #[test]
-fn a_refused_drain_is_tried_again_after_a_pause() {
+fn refused_drain_is_retried_after_a_delay() {
     let refused = StepEnd::Refused { why: "the applier stopped".into() };
     let mut world = world(DrainPolicy::Wait, false);
     world.ends.insert(("drain", id(2)), refused.clone());
@@ -116,9 +116,9 @@ fn a_refused_drain_is_tried_again_after_a_pause() {
     assert_eq!(promoted(&world), Some(id(2)));
 }
 
-/// P4: the leader dies before or after the second decision; the next one goes by what is committed.
+/// P4: the leader dies before or after the second decision is committed.
 #[test]
-fn a_successor_goes_by_the_decision_that_counts() {
+fn next_leader_uses_the_last_committed_decision() {
     for (point, drained_first) in [("next_candidate", true), ("record_intent", false)] {
         let mut world = world(DrainPolicy::NextCandidate, true);
         world.dies_before = Some(point);
@@ -136,9 +136,9 @@ fn a_successor_goes_by_the_decision_that_counts() {
     }
 }
 
-/// The log refuses what would give something up, whoever proposes it (P6), and what comes too late.
+/// The log refuses a second decision that loses transactions (P6), repeats a candidate or comes too late.
 #[test]
-fn a_second_decision_that_gives_something_up_is_refused() {
+fn second_decision_that_loses_transactions_is_refused() {
     for semi_sync in [false, true] {
         let mut world = world(DrainPolicy::NextCandidate, semi_sync);
         world.dies_before = Some("drain");
@@ -150,7 +150,10 @@ fn a_second_decision_that_gives_something_up_is_refused() {
             why: "slow".into(),
             decision: Box::new(decision.clone()),
         };
-        assert!(matches!(world.commit(next(&first)), Outcome::Refused(Refusal::Invalid(_))), "the same one");
+        assert!(
+            matches!(world.commit(next(&first)), Outcome::Refused(Refusal::Invalid(_))),
+            "the same candidate again"
+        );
         let mut less = Decision { candidate: member(3).target(), ..first.clone() };
         match semi_sync {
             true => less.must_hold = set(&format!("{OLD}:1-9")),
@@ -171,9 +174,9 @@ fn a_second_decision_that_gives_something_up_is_refused() {
     }
 }
 
-/// What a predecessor may have moved for a candidate that was passed over is moved back with the rest.
+/// The earlier leader may have pointed replicas at a candidate that was later replaced.
 #[test]
-fn an_undo_after_a_takeover_points_everybody_back() {
+fn rollback_after_a_takeover_points_every_replica_back() {
     let mut world = world(DrainPolicy::NextCandidate, true);
     world.dies_before = Some("record_intent");
     assert!(!world.run(false));
@@ -190,10 +193,10 @@ fn an_undo_after_a_takeover_points_everybody_back() {
     }
 }
 
-/// Begins, answers `most` effects, and says whether `command` was proposed.
-fn run_until(world: &mut World, command: &str, most: usize) -> bool {
+/// Starts the recovery, carries out up to `max_effects` effects, and returns whether `command` was proposed.
+fn run_until(world: &mut World, command: &str, max_effects: usize) -> bool {
     let mut queue: VecDeque<Effect> = world.feed(Event::Begin { resumed: false }).into();
-    for _ in 0..most {
+    for _ in 0..max_effects {
         let Some(effect) = queue.pop_front() else { break };
         let effects = world.answer(effect);
         queue.extend(effects);
@@ -202,7 +205,7 @@ fn run_until(world: &mut World, command: &str, most: usize) -> bool {
     world.trace.iter().any(|t| t == command)
 }
 
-/// Goes on from there to the end.
+/// Continues after [`run_until`], and returns whether the recovery ended.
 fn go_on(world: &mut World) -> bool {
     for _ in 0..1_000 {
         match world.left.pop_front() {

@@ -1,13 +1,13 @@
-//! What a dry run shows is what is done: each step, on each server, and no other.
+//! Tests that a dry run shows exactly the steps that the real run takes.
 
 use super::{super::*, world::*};
 use crate::core::plan::{choose::Sets, preview};
 
-/// The steps that a dry run shows, of what is wished for in this world.
+/// Returns the steps that a dry run shows for the recovery in `world`.
 fn shown(world: &World) -> BTreeSet<String> {
     let (state, recovery) = (&world.state, world.recovery());
     let cluster = &state.clusters[&recovery.cluster];
-    let wish = preview::Previewed {
+    let request = preview::Previewed {
         kind: recovery.kind,
         to: recovery.to.clone(),
         waived: recovery.waived.clone(),
@@ -15,9 +15,9 @@ fn shown(world: &World) -> BTreeSet<String> {
         revoked: recovery.revoked.clone(),
         semi_sync: recovery.semi_sync.clone(),
     };
-    let sets = Sets { facts: world.facts.clone(), ..world.known.clone() };
-    let decision = preview::decide(state, cluster, &wish, &sets).expect("somebody can be promoted");
-    let stages = preview::stages(state, cluster, &wish, &decision);
+    let inputs = Sets { facts: world.facts.clone(), ..world.known.clone() };
+    let decision = preview::decide(state, cluster, &request, &inputs).expect("a replica can be promoted");
+    let stages = preview::stages(state, cluster, &request, &decision);
     let steps = stages.iter().flat_map(|(_, steps)| steps);
     steps.map(|step| format!("{} {}", step.action.name(), step.target.address.host)).collect()
 }
@@ -30,7 +30,8 @@ fn a_dry_run_shows_every_step_that_is_taken_and_no_other() {
             let shown = shown(&world);
             assert!(world.run(false));
             assert_eq!(world.recovery().ending, Some(Ending::Succeeded), "{}", world.recovery().reason);
-            // Commands to the log name no server; and the fence of a failover is every node's own.
+            // Log commands name no server, so they are filtered out. The trace lacks a failover's fence,
+            // because each node runs its own.
             let steps = world.trace.iter().filter(|step| step.contains(' ')).cloned();
             let fence = (kind != Kind::Switchover).then(|| "fence db1".to_owned());
             let taken: BTreeSet<String> = steps.chain(fence).collect();
