@@ -1,9 +1,12 @@
-//! The second decision of a recovery: who is promoted, what it must hold, what is lost.
+//! Chooses the replica to promote, and determines which transactions it must have and which are lost.
 //!
-//! Completeness of received transactions comes first (in a switchover, which waits for equality: not to lag); then what speaks
-//! against it ([`reserve`]), whether the others can follow it (its purged binlogs, its version), promotion rule, datacenter, how
-//! much is still to apply, and the address as the last tie-break. Every member gets a sentence that says why it was chosen or
-//! passed over. What a candidate can fetch from another replica (`catch_up`) counts as received.
+//! Candidates are ranked first by how complete their received transactions are. A switchover waits for the
+//! candidate to catch up, so there only lag counts. Next come drawbacks ([`reserve`]), whether the other
+//! replicas can replicate from the candidate (purged binlogs, version), the promotion rule, the datacenter,
+//! the relay log still to apply, and finally the address. Transactions that a candidate can fetch from
+//! another replica (`catch_up`) count as received.
+//!
+//! The decision includes, for every member, a sentence that says why it was or was not chosen.
 
 pub mod ahead;
 mod catch_up;
@@ -46,29 +49,34 @@ use crate::{
     },
 };
 
-/// What was read from the servers after revocation, and what was known of the old primary before.
+/// The facts from which the candidate is chosen: what was read from the replicas after their receivers were
+/// stopped, and what was last known about the old primary.
 #[derive(Debug, Clone, Default)]
 pub struct Sets {
-    /// Facts of each member whose receiver was seen stopped (failover) or whose facts were read (switchover).
+    /// The facts of each member whose receiver was confirmed stopped (failover), or which was read
+    /// (switchover).
     pub facts: BTreeMap<ServerId, ServerFacts>,
-    /// The old primary's executed set as last seen: a lower bound of what it had (failover), or what it held when it
-    /// was seen read-only (switchover).
+    /// The old primary's executed set. In a failover this is the last one observed, and so a lower bound. In
+    /// a switchover it was read after the old primary became read-only.
     pub old_primary: Option<GtidSet>,
-    /// What the voters remember of the servers: of one that lost what it held, or was started anew, nothing is known for
-    /// certain (P6).
+    /// The voters' GTID watermarks. They reveal a server that has lost transactions, or that has restarted
+    /// and may have lost some (P6).
     pub marks: Marks,
-    /// Servers on which writes would wait if they were opened now, and why (`StepReport::held_off`).
+    /// Servers on which a lock would block writes if they were made writable now, with the reason
+    /// (`StepReport::held_off`).
     pub held_off: BTreeMap<ServerId, String>,
-    /// What each server leaves out of its binary log, in words; none that logs everything.
+    /// A description of each server's binlog filters. Servers without filters have no entry.
     pub unlogged: BTreeMap<ServerId, String>,
-    /// How far each was behind by the heartbeat that policy names, seconds; else the server's own figure counts.
+    /// Each server's lag in seconds according to the heartbeat table that policy names. Without an entry, the
+    /// lag that the server reports is used.
     pub lags: BTreeMap<ServerId, u64>,
-    /// Who was last seen to apply and log all that its one source sends: its replicas hold the cluster's data whole.
+    /// Servers that were last seen applying and logging everything from their only source, so that their
+    /// replicas have complete data.
     pub passing_all: BTreeSet<ServerId>,
 }
 
 impl Sets {
-    /// A step that asks whether a server could be opened to writes has ended.
+    /// Records the result of a step that checked whether a lock would block writes on `server`.
     pub fn hear_of_opening(&mut self, server: &ServerId, end: &StepEnd) {
         let StepEnd::Done(report) = end else { return };
         match &report.held_off {
@@ -77,13 +85,13 @@ impl Sets {
         }
     }
 
-    /// Takes in what another voter remembers.
+    /// Merges the watermarks of another voter.
     pub fn raise(&mut self, others: Marks) {
         marks::raise(&mut self.marks, others);
     }
 }
 
-/// A replica that lags this much or more comes after those that do not when a switchover waits for equality, seconds.
+/// The lag, in seconds, from which a replica is ranked after the others in a switchover.
 const SWITCHOVER_LAG_S: u64 = 2;
 
 struct Candidate<'a> {
@@ -91,37 +99,40 @@ struct Candidate<'a> {
     facts: &'a ServerFacts,
     channel: &'a Channel,
     lag_s: Option<u64>,
-    /// What it says that it has in hand.
+    /// The executed and received transactions that the server reports.
     in_hand: GtidSet,
-    /// That, and what it therefore holds besides.
+    /// The reported transactions, plus those that its GTID position implies (MariaDB).
     held: GtidSet,
     rule: PromotionRule,
-    /// A server that would follow it and is of an older series: servers replicate from their own and older series only
-    /// (MySQL 8.4 manual, 19.5.2; MariaDB's replication compatibility table).
+    /// The address and version of a future replica that runs an older major version. A server can replicate
+    /// only from the same or an older major version (MySQL 8.4 manual, 19.5.2; MariaDB's replication
+    /// compatibility table).
     older: Option<(String, String)>,
-    /// Those that would follow it and could not: it has purged what they need next.
+    /// Future replicas that could not replicate from the candidate, because it has purged binlogs that they
+    /// need.
     stranded: Vec<String>,
-    /// Its source, where that is not the old primary.
+    /// The candidate's source, if that is not the old primary.
     behind: Option<&'a Member>,
-    /// Why it is promoted only where nobody else is left.
+    /// The reasons to promote the candidate only as a last resort.
     against: Against,
-    /// Its errant transactions that its replicas skip as far as they are purged.
+    /// Errant transactions that the candidate may have purged from its binlogs, and which its replicas then
+    /// skip.
     purged_errant: Option<GtidSet>,
-    /// What it would fetch from another replica before its promotion.
+    /// The transactions that the candidate would fetch from another replica before its promotion.
     catch_up: Option<CatchUp>,
-    /// Why it cannot fetch from other replicas that hold more, one sentence for each.
+    /// One reason for each replica that has more transactions but cannot serve as a donor.
     unusable_donors: Vec<String>,
 }
 
 impl Candidate<'_> {
-    /// Returns what it holds after its catch-up.
+    /// Returns the transactions that the candidate has after its catch-up.
     fn will_hold(&self) -> GtidSet {
         let mut all = self.held.clone();
         self.catch_up.iter().for_each(|catch_up| all.merge(&catch_up.missing));
         all
     }
 
-    /// Returns whether every other replica can replicate from it.
+    /// Returns whether every other replica can replicate from the candidate.
     fn suits_followers(&self) -> bool {
         self.older.is_none() && self.stranded.is_empty()
     }
@@ -130,7 +141,7 @@ impl Candidate<'_> {
         self.unusable_donors.iter().map(|why| format!("; {why}")).collect()
     }
 
-    /// Too far behind to be waited for gladly.
+    /// Returns whether the candidate's lag is unknown, or large enough to prolong a switchover.
     fn lags(&self) -> bool {
         self.lag_s.is_none_or(|lag| lag >= SWITCHOVER_LAG_S)
     }
@@ -138,53 +149,59 @@ impl Candidate<'_> {
     fn against_it(&self) -> Option<String> {
         let (address, version) = self.older.as_ref()?;
         Some(format!(
-            "its version {} is newer than that of {address} ({version}), which may not be able to follow it",
+            "its version {} is newer than that of {address} ({version}), which may not be able to \
+             replicate from it",
             self.facts.version.text
         ))
     }
 
     fn strands(&self) -> Option<String> {
-        let who = self.stranded.join(", ");
-        (!who.is_empty()).then(|| format!("it has purged binlogs that {who} would need to follow it"))
+        let replicas = self.stranded.join(", ");
+        (!replicas.is_empty())
+            .then(|| format!("it has purged binlogs that {replicas} would need to replicate from it"))
     }
 
-    /// All that speaks against it, though it may be the best there is.
+    /// Returns all warnings about the candidate, each preceded by a semicolon.
     fn reservations(&self) -> String {
         let last_resort = self.against.text().map(|why| format!("as a last resort: {why}"));
         let behind = self.behind.map(|source| match source.is_binlog_server() {
             true => format!("it replicates through binlog server {}", source.address),
-            false => format!("its source {} is gone, too", source.address),
+            false => format!("its source {} is unreachable too", source.address),
         });
         let skips = self.purged_errant.as_ref().map(|errant| {
-            format!("its replicas skip its errant transactions {errant} as far as they are purged from its binlogs")
+            format!(
+                "its replicas will skip those of its errant transactions ({errant}) that it has \
+                 purged from its binlogs"
+            )
         });
         let all = [behind, self.strands(), self.against_it(), skips, last_resort];
         all.into_iter().flatten().map(|why| format!("; {why}")).collect()
     }
 }
 
-/// Chooses. Pure: the same sets give the same decision.
-pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decision, Refusal> {
+/// Chooses the candidate, or refuses the promotion. The same inputs always give the same decision.
+pub fn decide(state: &State, recovery: &Recovery, inputs: &Sets) -> Result<Decision, Refusal> {
     let cluster = state.clusters.get(&recovery.cluster).ok_or_else(|| Refusal::Unknown {
         what: "cluster".into(),
         name: recovery.cluster.0.clone(),
         near: vec![],
     })?;
-    let sets = &*second_tier::as_replicas(cluster, recovery, sets);
+    let inputs = &*second_tier::as_replicas(cluster, recovery, inputs);
     let mut considered = Vec::new();
     let mut candidates = Vec::new();
     for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
-        match eligible(state, cluster, recovery, member, sets) {
+        match eligible(state, cluster, recovery, member, inputs) {
             Ok(candidate) => candidates.push(candidate),
             Err(why) => considered.push(passed(member, why)),
         }
     }
-    // What only a binlog server or the second tier holds nobody has acknowledged: it is named as lost, and forbids nothing.
-    let held = union(cluster, recovery, sets, |member| {
+    // Transactions that only a binlog server or a second-tier replica has were never acknowledged. They are
+    // reported as lost, but do not prevent the promotion.
+    let held = union(cluster, recovery, inputs, |member| {
         let is_first_tier =
             !member.is_binlog_server() && second_tier::source(cluster, recovery, member).is_none();
         is_first_tier
-            || is_acker(recovery, sets, member)
+            || is_acker(recovery, inputs, member)
             || candidates.iter().any(|c| c.member.server == member.server)
     });
     candidates.retain(|candidate| match too_far(state, recovery, candidate.member) {
@@ -195,15 +212,15 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
         }
     });
     if !planted(Mistake::ErrantServerPromoted) {
-        reserve::assess(state, recovery, &mut candidates, sets);
+        reserve::assess(state, recovery, &mut candidates, inputs);
     }
-    catch_up::assign(state, cluster, recovery, sets, &held, &mut candidates);
+    catch_up::assign(state, cluster, recovery, inputs, &held, &mut candidates);
     reserve::hold_back(recovery, &mut candidates, &mut considered);
-    loss::check_semi_sync(cluster, recovery, sets, &held)?;
+    loss::check_semi_sync(cluster, recovery, inputs, &held)?;
     let best = best(state, recovery, &mut candidates, &held, &mut considered)?;
-    let mut known = known_transactions(union(cluster, recovery, sets, |_| true), sets);
+    let mut known = known_transactions(union(cluster, recovery, inputs, |_| true), inputs);
     let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
-    // A donor that has died since is not among the sets any more.
+    // A donor that has died since then is no longer among the inputs.
     catch_ups.iter().for_each(|earlier| known.merge(&earlier.missing));
     let mut must_hold = best.in_hand.clone();
     if let Some(catch_up) = &best.catch_up {
@@ -211,7 +228,7 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
         must_hold.merge(&catch_up.skipped);
         catch_ups.push(catch_up.clone());
     }
-    // A switchover waits for equality with the fenced old primary, so that nothing is lost.
+    // A switchover waits until the candidate has caught up with the fenced old primary, so nothing is lost.
     if recovery.kind == Kind::Switchover && !planted(Mistake::SwitchoverWithoutEquality) {
         must_hold.merge(&known);
     }
@@ -226,7 +243,7 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
     assert!(
         best.member.server != recovery.old_primary.server
             && cluster.members.contains_key(&best.member.server),
-        "{} was chosen, and could not be",
+        "the chosen candidate {} is the old primary or not a member of the cluster",
         best.member.address
     );
     considered.sort_by(|a, b| (Reverse(a.chosen), &a.address).cmp(&(Reverse(b.chosen), &b.address)));
@@ -245,18 +262,18 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
     if state.feature_level >= DESIRED_STATE_LEVEL {
         decision.special = SpecialCases {
             catch_ups,
-            suspended_delays: catch_up::suspended_delays(state, recovery, sets),
+            suspended_delays: catch_up::suspended_delays(state, recovery, inputs),
             ahead: Vec::new(),
             purged_errant: best.purged_errant.clone(),
             candidate_in_downtime: state.downtimes.contains_key(&best.member.server),
         };
-        ahead::name(recovery, sets, &mut decision);
+        ahead::name(recovery, inputs, &mut decision);
     }
-    let follows = |m: &&&Member| is_acker(recovery, sets, m) && !decision.special.ahead.contains(&m.server);
+    let follows = |m: &&&Member| is_acker(recovery, inputs, m) && !decision.special.ahead.contains(&m.server);
     let mut ackers: Vec<Revoked> = others.iter().filter(follows).map(|m| revoked(m, recovery)).collect();
     let missing =
         recovery.semi_sync.as_ref().map_or(0, |(acks, _)| (*acks as usize).saturating_sub(ackers.len()));
-    let spare = others.iter().filter(|m| is_spare_acker(state, recovery, sets, m));
+    let spare = others.iter().filter(|m| is_spare_acker(state, recovery, inputs, m));
     ackers.extend(spare.take(missing).map(|m| revoked(m, recovery)));
     decision.unprotected = too_few_ackers(state, recovery, best.member, ackers.len())?;
     if let Some((acks, _)) = recovery.semi_sync.as_ref().filter(|_| decision.unprotected.is_none()) {
@@ -265,8 +282,8 @@ pub fn decide(state: &State, recovery: &Recovery, sets: &Sets) -> Result<Decisio
     Ok(decision)
 }
 
-/// Whether a semi-sync cluster would go on without, for want of ackers; refused where policy wants that. An operator who
-/// accepts loss by name accepts this too: what is written from then on may be lost.
+/// Returns a warning if too few ackers remain for semi-sync to stay on, or a refusal if policy forbids that.
+/// The `loss` waiver overrides the policy, because what is at risk is the loss of later writes.
 fn too_few_ackers(
     state: &State,
     recovery: &Recovery,
@@ -285,8 +302,9 @@ fn too_few_ackers(
         });
     }
     Ok(Some(format!(
-        "semi-sync ends with this role change: a commit waited for {acks} acknowledgements and {left} ackers are left for \
-         {}; what it writes may be lost until more follow it and its semi-sync source is switched on",
+        "new writes may be lost in a later failover: semi-sync is off on the new primary, because \
+         commits need {acks} acknowledgements and only {left} semi-sync replicas are left for {}. Add \
+         replicas, then switch semi-sync on again",
         candidate.address
     )))
 }
@@ -295,13 +313,13 @@ fn passed(member: &Member, why: String) -> Considered {
     Considered { server: member.server.clone(), address: member.address.to_string(), chosen: false, why }
 }
 
-/// Hard conditions; each refusal is a sentence for the operator.
+/// Checks the conditions that every candidate must meet. The error is the reason shown to the operator.
 fn eligible<'a>(
     state: &State,
     cluster: &'a Cluster,
     recovery: &Recovery,
     member: &'a Member,
-    sets: &'a Sets,
+    inputs: &'a Sets,
 ) -> Result<Candidate<'a>, String> {
     match &member.state {
         MemberState::Normal => {}
@@ -312,11 +330,13 @@ fn eligible<'a>(
         MemberState::Quarantined { errant, why } if errant.is_empty() => {
             return Err(format!("quarantined: {why}"));
         }
-        MemberState::Quarantined { errant, .. } => return Err(format!("quarantined: holds {errant}")),
-        MemberState::Replaced => return Err("a replaced primary that has not returned".into()),
+        MemberState::Quarantined { errant, .. } => {
+            return Err(format!("quarantined: has transactions that the primary lacks ({errant})"));
+        }
+        MemberState::Replaced => return Err("it is a former primary that has not rejoined".into()),
     }
     if let Some(passed) = recovery.passed_over.iter().find(|p| p.server == member.server) {
-        return Err(format!("it was chosen and passed over: {}", passed.why));
+        return Err(format!("it was chosen earlier and then abandoned: {}", passed.why));
     }
     if member.is_binlog_server() {
         return Err("it is a binlog server, and holds no data".into());
@@ -325,10 +345,12 @@ fn eligible<'a>(
     if rule == PromotionRule::MustNot {
         return Err("its promotion rule is must_not".into());
     }
-    let Some(facts) = sets.facts.get(&member.server) else {
+    let Some(facts) = inputs.facts.get(&member.server) else {
         return Err(match recovery.kind {
-            Kind::Switchover => "not reached".into(),
-            _ => "it was not reached, or its receiver was not seen stopped: what it holds is unknown".into(),
+            Kind::Switchover => "it is unreachable".into(),
+            _ => "it is unreachable, or its IO thread was not confirmed stopped, so its transactions \
+                 are unknown"
+                .into(),
         });
     };
     if facts.channels.len() > 1 || member.channels > 1 {
@@ -338,10 +360,10 @@ fn eligible<'a>(
         ));
     }
     let Some(channel) = facts.channels.first() else {
-        return Err("it replicates from nobody".into());
+        return Err("it is not a replica".into());
     };
     if member.source.as_ref() != Some(&recovery.old_primary.server)
-        && let Some(why) = second_tier::hinders(cluster, recovery, member, sets)
+        && let Some(why) = second_tier::hinders(cluster, recovery, member, inputs)
     {
         return Err(why);
     }
@@ -349,16 +371,18 @@ fn eligible<'a>(
         return Err("it does not replicate by GTID".into());
     }
     if !facts.log_bin || !facts.log_replica_updates {
-        return Err("it does not log what it applies (log_bin and log_replica_updates must be on)".into());
+        return Err("it does not write replicated transactions to its binlog (log_bin and \
+             log_replica_updates must be on)"
+            .into());
     }
     if channel.filtered {
-        return Err("it has replication filters, so it does not hold everything".into());
+        return Err("it has replication filters, so its data is incomplete".into());
     }
     if let Some((number, text)) = &channel.applier_error {
-        return Err(format!("its applier is broken: error {number}, {text}"));
+        return Err(format!("its SQL thread has failed: error {number}, {text}"));
     }
-    if let (Kind::Switchover, Some(why)) = (recovery.kind, sets.held_off.get(&member.server)) {
-        return Err(format!("it cannot be opened to writes now: {why}"));
+    if let (Kind::Switchover, Some(why)) = (recovery.kind, inputs.held_off.get(&member.server)) {
+        return Err(format!("it cannot be made writable now: {why}"));
     }
     // A donor's delay may be suspended at the moment.
     let suspended = recovery.decision.as_ref().and_then(|d| d.special.delay_to_restore(&member.server));
@@ -366,13 +390,15 @@ fn eligible<'a>(
     if delay_s > 0 {
         let as_donor = match recovery.kind != Kind::Switchover && state.feature_level >= DESIRED_STATE_LEVEL {
             true => {
-                "; if only it holds the last transactions, it applies its relay log to pass them on, and gets its delay back"
+                "; if no other replica has the latest transactions, its delay is suspended until it \
+                 has passed them on"
             }
             false => "",
         };
-        return Err(format!("it is delayed by {delay_s} s on purpose{as_donor}"));
+        return Err(format!("it is a delayed replica ({delay_s} s){as_donor}"));
     }
-    // The present primary will do, so a server in downtime is not even a last resort, unless the operator names it.
+    // A switchover can keep the current primary, so a server in downtime is not even a last resort unless the
+    // operator names it.
     if recovery.kind == Kind::Switchover
         && recovery.to.as_ref() != Some(&member.server)
         && let Some(downtime) = reserve::downtime(state, &member.server)
@@ -383,18 +409,18 @@ fn eligible<'a>(
         true => facts.executed.clone(),
         false => facts.in_hand(),
     };
-    let passed = passed_by(recovery, facts, sets);
-    if let Some(shrunk) = marks::shrunk(sets.marks.get(&member.server), facts, &passed) {
-        return Err(format!("it held {shrunk} before and does not now"));
+    let implied = passed_by(recovery, facts, inputs);
+    if let Some(shrunk) = marks::shrunk(inputs.marks.get(&member.server), facts, &implied) {
+        return Err(format!("it has lost transactions that it had before ({shrunk})"));
     }
     let mut held = in_hand.clone();
-    held.merge(&passed);
-    let older = older_follower(cluster, recovery, member, facts, sets);
-    let purged_errant = errant::purged(state, recovery, sets, facts);
-    let stranded = stranded(cluster, recovery, member, facts, purged_errant.as_ref(), sets);
+    held.merge(&implied);
+    let older = older_follower(cluster, recovery, member, facts, inputs);
+    let purged_errant = errant::purged(state, recovery, inputs, facts);
+    let stranded = stranded(cluster, recovery, member, facts, purged_errant.as_ref(), inputs);
     let behind = second_tier::source(cluster, recovery, member);
     let against = Against::default();
-    let lag_s = sets.lags.get(&member.server).copied().or(channel.lag_s);
+    let lag_s = inputs.lags.get(&member.server).copied().or(channel.lag_s);
     Ok(Candidate {
         member,
         facts,
@@ -413,58 +439,72 @@ fn eligible<'a>(
     })
 }
 
-/// MariaDB tells of what was received and not applied yet only where it ends: what the old primary had executed below that place
-/// was received, whoever wrote it; but for what the server wrote itself, which no source sends it. The place must be in the
-/// old primary's history: one that follows it from a history of its own received nothing of that.
-fn passed_by(recovery: &Recovery, facts: &ServerFacts, sets: &Sets) -> GtidSet {
+/// Returns the transactions that a MariaDB replica has received although its facts do not list them.
+///
+/// MariaDB reports only the position at which its relay log ends. Everything that the old primary executed
+/// before that position was received, whichever server wrote it, except the replica's own transactions, which
+/// a source never sends back. The position must be part of the old primary's history: a replica with a
+/// diverged history has received none of this.
+fn passed_by(recovery: &Recovery, facts: &ServerFacts, inputs: &Sets) -> GtidSet {
     let Target { identity, address, .. } = &recovery.old_primary;
     let nothing = GtidSet::empty(identity.flavor);
-    let (Some(executed), [channel]) = (&sets.old_primary, &facts.channels[..]) else { return nothing };
+    let (Some(executed), [channel]) = (&inputs.old_primary, &facts.channels[..]) else { return nothing };
     if !channel.is_from(identity, address) {
         return nothing;
     }
-    // Where a server logs all that it applies, an applied place hides nothing: its own set names what it has.
-    let names_all = facts.log_bin && facts.log_replica_updates && !channel.filtered;
-    let place = match names_all {
+    // If the server logs everything that it applies, its executed set is complete, so only the unapplied part
+    // of the position implies anything.
+    let executed_is_complete = facts.log_bin && facts.log_replica_updates && !channel.filtered;
+    let position = match executed_is_complete {
         true => channel.received.position().subtract(&facts.executed),
         false => channel.received.position(),
     };
-    let beyond = place.subtract(executed);
+    let beyond = position.subtract(executed);
     let elsewhere = beyond.subtract(&beyond.written_by(identity));
-    let passed = executed.passed_at(&place.subtract(&elsewhere));
-    passed.subtract(&passed.written_by(&facts.identity))
+    let implied = executed.passed_at(&position.subtract(&elsewhere));
+    implied.subtract(&implied.written_by(&facts.identity))
 }
 
-/// Everything that those hold who were reached and `count`. A quarantined or changed member's transactions are not the cluster's.
-fn union(cluster: &Cluster, recovery: &Recovery, sets: &Sets, count: impl Fn(&Member) -> bool) -> GtidSet {
+/// Returns all transactions of the reachable members that `include` selects. The transactions of quarantined
+/// members, and of members whose identity changed, are not the cluster's.
+fn union(
+    cluster: &Cluster,
+    recovery: &Recovery,
+    inputs: &Sets,
+    include: impl Fn(&Member) -> bool,
+) -> GtidSet {
     let mut held = GtidSet::empty(cluster.flavor);
-    let serves = |m: &&Member| m.state == MemberState::Normal && m.server != recovery.old_primary.server;
-    for (server, facts) in &sets.facts {
-        let Some(member) = cluster.members.get(server).filter(serves).filter(|m| count(m)) else { continue };
-        let mut in_hand = facts.in_hand();
-        // What came from another topology is nothing that this cluster could lose.
+    let is_in_service =
+        |m: &&Member| m.state == MemberState::Normal && m.server != recovery.old_primary.server;
+    for (server, facts) in &inputs.facts {
+        let Some(member) = cluster.members.get(server).filter(is_in_service).filter(|m| include(m)) else {
+            continue;
+        };
+        let mut transactions = facts.in_hand();
+        // Transactions from another topology cannot be lost by this cluster.
         if facts.channels.len() > 1 {
-            let ours = cluster.members.values().map(|m| in_hand.written_by(&m.identity));
-            in_hand = ours.fold(GtidSet::empty(cluster.flavor), |mut all, of| {
-                all.merge(&of);
+            let ours = cluster.members.values().map(|m| transactions.written_by(&m.identity));
+            transactions = ours.fold(GtidSet::empty(cluster.flavor), |mut all, written| {
+                all.merge(&written);
                 all
             });
         }
-        // What it, or a replica above it, wrote itself and nobody else holds is errant, not lost.
+        // Transactions that the replica or its intermediate source wrote, and the old primary lacks, are
+        // errant rather than lost.
         let above = second_tier::source(cluster, recovery, member).map(|source| &source.identity);
         for writer in above.into_iter().chain([&facts.identity]) {
-            let own = in_hand.written_by(writer);
-            if !sets.old_primary.as_ref().is_some_and(|old| old.contains(&own)) {
-                in_hand = in_hand.subtract(&own);
+            let own = transactions.written_by(writer);
+            if !inputs.old_primary.as_ref().is_some_and(|old| old.contains(&own)) {
+                transactions = transactions.subtract(&own);
             }
         }
-        held.merge(&in_hand);
+        held.merge(&transactions);
     }
     held
 }
 
-fn known_transactions(mut known: GtidSet, sets: &Sets) -> GtidSet {
-    if let Some(old) = sets.old_primary.as_ref().filter(|_| !planted(Mistake::LossNotNamed)) {
+fn known_transactions(mut known: GtidSet, inputs: &Sets) -> GtidSet {
+    if let Some(old) = inputs.old_primary.as_ref().filter(|_| !planted(Mistake::LossNotNamed)) {
         known.merge(old);
     }
     known
@@ -483,7 +523,8 @@ fn best<'a, 'b>(
     candidates.sort_by_cached_key(|c| {
         (
             (is_switchover && recovery.to.as_ref() != Some(&c.member.server)),
-            // A switchover waits for equality: what is on its way now says nothing, only that one lags.
+            // A switchover waits for the candidate to catch up, so transactions in flight do not matter; only
+            // lag does.
             if is_switchover { u64::from(c.lags()) } else { c.will_hold().lacks(held) },
             recovery.to.as_ref() != Some(&c.member.server),
             c.against.weight(),
@@ -507,7 +548,8 @@ fn best<'a, 'b>(
     if recovery.semi_sync.is_some() && !missing.is_empty() && !may_lack {
         return Err(Refusal::PossibleDataLoss {
             why: format!(
-                "no candidate holds everything that the ackers received; {} lacks {missing}{}",
+                "acknowledged writes may be lost: no candidate has everything that the semi-sync \
+                 replicas received; {} lacks {missing}{}",
                 first.member.address,
                 first.unusable_donors_text()
             ),
@@ -517,7 +559,8 @@ fn best<'a, 'b>(
     Ok(first)
 }
 
-/// Why a server may not be the primary where it stands. Whom an operator names may stand in any region.
+/// Returns why policy forbids a primary in the server's datacenter or region. A server that the operator
+/// names may be in any region.
 fn too_far(state: &State, recovery: &Recovery, member: &Member) -> Option<String> {
     let [old, new] = [&recovery.old_primary.address, &member.address].map(|at| state.datacenter_of(at));
     let (old, policy) = (old?, state.policy_of(&recovery.cluster));
@@ -528,32 +571,40 @@ fn too_far(state: &State, recovery: &Recovery, member: &Member) -> Option<String
     let region = new.as_ref().and_then(|datacenter| state.region_of(datacenter));
     let is_asked = recovery.to.as_ref() == Some(&member.server);
     (region != Some(home) && !policy.allow_other_region && !is_asked).then(|| {
-        let other = region.map_or_else(|| "in no known region".to_owned(), |name| format!("in region {name}"));
-        format!("it stands {other}, the old primary in {home}, and policy (allow_other_region) forbids to leave that")
+        let other =
+            region.map_or_else(|| "in no known region".to_owned(), |name| format!("in region {name}"));
+        format!(
+            "it is {other} and the old primary is in {home}; policy (allow_other_region) forbids a \
+             primary in another region"
+        )
     })
 }
 
-/// An operator's wish is granted or refused by name, never silently replaced.
+/// Refuses the promotion if the operator named a server that is not ranked first. Another server is never
+/// substituted silently.
 fn check_wish(
     recovery: &Recovery,
     candidates: &[Candidate<'_>],
     considered: &mut Vec<Considered>,
 ) -> Result<(), Refusal> {
-    let Some(wish) = &recovery.to else { return Ok(()) };
-    if candidates.first().is_some_and(|c| &c.member.server == wish) {
+    let Some(requested) = &recovery.to else { return Ok(()) };
+    if candidates.first().is_some_and(|c| &c.member.server == requested) {
         return Ok(());
     }
-    if let Some(wished) = candidates.iter().find(|c| &c.member.server == wish) {
+    if let Some(candidate) = candidates.iter().find(|c| &c.member.server == requested) {
         considered.push(passed(
-            wished.member,
-            "it was asked for, but another server holds transactions that it lacks".into(),
+            candidate.member,
+            "it was requested, but another server has transactions that it lacks".into(),
         ));
     }
     Err(Refusal::NoSafeCandidate { considered: std::mem::take(considered) })
 }
 
-/// Who is re-pointed: direct replicas of the old primary, in service, whatever else they replicate; and the old primary itself,
-/// where it lives and replicates from nobody else. Of the second tier those that were stopped, or may have been detached as candidates.
+/// Returns whether the member is repointed to the new primary. If they are in service, these are:
+///
+/// - the old primary's direct replicas, including multi-source ones;
+/// - in a switchover, the old primary itself, unless it has several channels;
+/// - second-tier replicas that were stopped, or may have been detached as candidates.
 fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     let was_chosen = || recovery.passed_over.iter().any(|passed| passed.server == member.server);
     let behind = second_tier::source(cluster, recovery, member);
@@ -563,14 +614,14 @@ fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     (follows || returns && member.channels <= 1) && member.state == MemberState::Normal
 }
 
-fn is_acker(recovery: &Recovery, sets: &Sets, member: &Member) -> bool {
+fn is_acker(recovery: &Recovery, inputs: &Sets, member: &Member) -> bool {
     let listed = recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(&member.server));
-    listed && sets.facts.contains_key(&member.server) && member.server != recovery.old_primary.server
+    listed && inputs.facts.contains_key(&member.server) && member.server != recovery.old_primary.server
 }
 
-/// Returns whether a switchover may enable semi-sync on this replica, in the place of an acker that it promotes. A failover does
-/// not, because it would be rolled back if the replica then failed to follow.
-fn is_spare_acker(state: &State, recovery: &Recovery, sets: &Sets, member: &Member) -> bool {
+/// Returns whether a switchover may enable semi-sync on this replica, to replace an acker that it promotes. A
+/// failover does not, because it would be rolled back if the replica then failed to replicate.
+fn is_spare_acker(state: &State, recovery: &Recovery, inputs: &Sets, member: &Member) -> bool {
     let server = &member.server;
     let is_switched_off = |cluster: &Cluster| cluster.desired.ackers.get(server) == Some(&false);
     recovery.kind == Kind::Switchover
@@ -578,11 +629,11 @@ fn is_spare_acker(state: &State, recovery: &Recovery, sets: &Sets, member: &Memb
         && state.policy_of(&recovery.cluster).semi_sync_ackers != Ackers::AsTheyAre
         && !state.clusters.get(&recovery.cluster).is_some_and(is_switched_off)
         && !state.downtimes.contains_key(server)
-        && !is_acker(recovery, sets, member)
+        && !is_acker(recovery, inputs, member)
         && *server != recovery.old_primary.server
         && member.channels <= 1
         && !member.is_binlog_server()
-        && sets.facts.get(server).is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
+        && inputs.facts.get(server).is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
 }
 
 fn revoked(member: &Member, recovery: &Recovery) -> Revoked {

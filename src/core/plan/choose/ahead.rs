@@ -16,27 +16,30 @@ pub fn by(old_primary: &Target, decision: &Decision, facts: &ServerFacts) -> Opt
     let mut ahead = in_hand.written_by(&old_primary.identity);
     ahead.merge(&in_hand.meet(lost));
     ahead = ahead.subtract(must_hold).subtract(&ahead.written_by(&candidate.identity));
-    // A MariaDB candidate that was restored from a backup does not name what lies before its position.
+    // The executed set of a MariaDB candidate that was restored from a backup omits what precedes its
+    // position.
     let position = must_hold.subtract(&must_hold.written_by(&candidate.identity));
     ahead = ahead.subtract(&ahead.passed_at(&position));
     (!ahead.is_empty() && !facts.version.is_binlog_server()).then_some(ahead)
 }
 
 /// Lists in `decision` the replicas that are ahead of its candidate, and says so in the sentence about each.
-pub(super) fn name(recovery: &Recovery, sets: &Sets, decision: &mut Decision) {
+pub(super) fn name(recovery: &Recovery, inputs: &Sets, decision: &mut Decision) {
     if decision.lost.is_empty() {
         return;
     }
     for sibling in decision.siblings.clone() {
         let server = sibling.target.server;
         let Some(ahead) =
-            sets.facts.get(&server).and_then(|facts| by(&recovery.old_primary, decision, facts))
+            inputs.facts.get(&server).and_then(|facts| by(&recovery.old_primary, decision, facts))
         else {
             continue;
         };
         for considered in decision.considered.iter_mut().filter(|considered| considered.server == server) {
-            considered.why +=
-                &format!("; it holds {ahead}, which the new primary will lack, and is taken out of service");
+            considered.why += &format!(
+                "; it has transactions that the new primary will lack ({ahead}), so it is taken \
+                     out of service"
+            );
         }
         decision.special.ahead.push(server);
     }

@@ -23,9 +23,9 @@ struct Donor<'a> {
     member: &'a Member,
     facts: &'a ServerFacts,
     channel: &'a Channel,
-    /// The cluster's transactions that it has executed or received.
+    /// The cluster's transactions that the donor has executed or received.
     holds: GtidSet,
-    /// The transactions that it wrote itself and the cluster lacks.
+    /// The transactions that the donor wrote itself and the cluster lacks.
     errant: GtidSet,
 }
 
@@ -34,7 +34,7 @@ pub(super) fn assign(
     state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
-    sets: &Sets,
+    inputs: &Sets,
     held: &GtidSet,
     candidates: &mut [Candidate<'_>],
 ) {
@@ -47,9 +47,13 @@ pub(super) fn assign(
     {
         return;
     }
-    let donors: Vec<Donor<'_>> =
-        cluster.members.values().filter_map(|member| donor(state, cluster, recovery, sets, member)).collect();
-    // Promoting such a server gives every replica the same data. As a donor it would keep its errant rows to itself.
+    let donors: Vec<Donor<'_>> = cluster
+        .members
+        .values()
+        .filter_map(|member| donor(state, cluster, recovery, inputs, member))
+        .collect();
+    // A server whose only drawback is errant transactions is better promoted, which gives every replica the
+    // same data. As a donor it would be the only server with its errant rows.
     let only_errant: Vec<ServerId> = candidates
         .iter()
         .filter(|c| c.against.is_only_errant() && c.suits_followers())
@@ -66,7 +70,7 @@ pub(super) fn assign(
             if !is_requested && only_errant.contains(&donor.member.server) {
                 continue;
             }
-            match offer(recovery, sets, donor, candidate) {
+            match offer(recovery, inputs, donor, candidate) {
                 Ok(Some(catch_up)) => offers.push((donor, catch_up)),
                 Ok(None) => {}
                 Err(why) => candidate
@@ -91,14 +95,14 @@ pub(super) fn assign(
 
 /// Returns the donors of earlier attempts to replace this primary whose delay is still suspended. Such a channel replicates by
 /// binlog coordinates. A donor that was not read may be in that state, too.
-pub(super) fn suspended_delays(state: &State, recovery: &Recovery, sets: &Sets) -> Vec<(ServerId, u64)> {
+pub(super) fn suspended_delays(state: &State, recovery: &Recovery, inputs: &Sets) -> Vec<(ServerId, u64)> {
     let attempts = state.recoveries.values().filter(|earlier| {
         earlier.id != recovery.id && earlier.epoch == recovery.epoch && earlier.cluster == recovery.cluster
     });
     let catch_ups =
         attempts.filter_map(|earlier| earlier.decision.as_ref()).flat_map(|d| &d.special.catch_ups);
     let is_suspended = |catch_up: &&CatchUp| {
-        let facts = sets.facts.get(&catch_up.donor.server);
+        let facts = inputs.facts.get(&catch_up.donor.server);
         facts.is_none_or(|facts| {
             facts.channel(&catch_up.donor_channel).is_some_and(|channel| !channel.by_gtid)
         })
@@ -111,10 +115,10 @@ fn donor<'a>(
     state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
-    sets: &'a Sets,
+    inputs: &'a Sets,
     member: &'a Member,
 ) -> Option<Donor<'a>> {
-    let facts = sets.facts.get(&member.server)?;
+    let facts = inputs.facts.get(&member.server)?;
     let [channel] = &facts.channels[..] else { return None };
     let is_stopped = member.source.as_ref() == Some(&recovery.old_primary.server)
         || second_tier::source(cluster, recovery, member).is_some_and(|source| !source.is_binlog_server());
@@ -122,9 +126,9 @@ fn donor<'a>(
     if !is_stopped || was_passed_over || member.state != MemberState::Normal || member.is_binlog_server() {
         return None;
     }
-    let errant = errant::of(state, recovery, sets, facts);
-    let mut holds = union(cluster, recovery, sets, |other| other.server == member.server);
-    holds.merge(&passed_by(recovery, facts, sets));
+    let errant = errant::of(state, recovery, inputs, facts);
+    let mut holds = union(cluster, recovery, inputs, |other| other.server == member.server);
+    holds.merge(&passed_by(recovery, facts, inputs));
     holds.merge(&facts.executed.written_by(&facts.identity));
     Some(Donor { member, facts, channel, holds: holds.subtract(&errant), errant })
 }
@@ -133,7 +137,7 @@ fn donor<'a>(
 /// "it cannot catch up from DONOR, ...".
 fn offer(
     recovery: &Recovery,
-    sets: &Sets,
+    inputs: &Sets,
     donor: &Donor<'_>,
     candidate: &Candidate<'_>,
 ) -> Result<Option<CatchUp>, String> {
@@ -151,7 +155,7 @@ fn offer(
     if missing.is_empty() {
         return Ok(None);
     }
-    check_can_serve(recovery, sets, donor)?;
+    check_can_serve(recovery, inputs, donor)?;
     if let Some((number, _)) = channel.applier_error.as_ref().filter(|_| !channel.applier_running) {
         missing = missing.meet(&facts.executed);
         if not_yet_sent(&missing).is_empty() {
@@ -183,19 +187,19 @@ fn offer(
 }
 
 /// Checks that the donor's binlog contains everything that it receives, and that it has not failed as a donor before.
-fn check_can_serve(recovery: &Recovery, sets: &Sets, donor: &Donor<'_>) -> Result<(), String> {
+fn check_can_serve(recovery: &Recovery, inputs: &Sets, donor: &Donor<'_>) -> Result<(), String> {
     let (server, facts) = (&donor.member.server, donor.facts);
     let mut earlier = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
     if let Some(why) =
         earlier.find_map(|tried| tried.abandoned.as_ref().filter(|_| tried.donor.server == *server))
     {
-        return Err(format!("which was tried ({why})"));
+        return Err(format!("which already failed as a donor ({why})"));
     }
     if !facts.gtid_on || !facts.log_bin || !facts.log_replica_updates {
-        return Err("which does not log what it applies with GTIDs".into());
+        return Err("which does not write replicated transactions to its binlog with GTIDs".into());
     }
-    let unlogged = sets.unlogged.get(server);
-    let logs_less = unlogged.is_some() && unlogged != sets.unlogged.get(&recovery.old_primary.server);
+    let unlogged = inputs.unlogged.get(server);
+    let logs_less = unlogged.is_some() && unlogged != inputs.unlogged.get(&recovery.old_primary.server);
     match donor.channel.filtered || logs_less {
         true => Err("whose replication or binlog filters leave changes out".into()),
         false => Ok(()),

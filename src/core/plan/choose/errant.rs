@@ -9,14 +9,16 @@ use crate::{
     model::{facts::ServerFacts, gtid::GtidSet},
 };
 
-/// The most transactions that are skipped. More than these do not come from an occasional `FLUSH` or `ANALYZE`.
+/// The maximum number of transactions to skip. More than this do not come from an occasional `FLUSH` or
+/// `ANALYZE`.
 const SKIPPED_MAX: u64 = 1_000;
 
-/// Returns the transactions that a replica wrote itself and that are known not to be the cluster's. If the old primary's set is
-/// not known, nothing is: the replica may have written them as an earlier primary.
-pub(super) fn of(state: &State, recovery: &Recovery, sets: &Sets, facts: &ServerFacts) -> GtidSet {
+/// Returns the transactions that a replica wrote itself and that are known not to be the cluster's. The
+/// result is empty if the old primary's set is unknown, because the replica may have written them as an
+/// earlier primary.
+pub(super) fn of(state: &State, recovery: &Recovery, inputs: &Sets, facts: &ServerFacts) -> GtidSet {
     let own = facts.executed.written_by(&facts.identity);
-    let errant = own.subtract(sets.old_primary.as_ref().unwrap_or(&own));
+    let errant = own.subtract(inputs.old_primary.as_ref().unwrap_or(&own));
     if errant.is_empty() {
         return errant;
     }
@@ -34,15 +36,16 @@ pub(super) fn are_few(set: &GtidSet) -> bool {
     matches!(set, GtidSet::MariaDb(_)) || GtidSet::empty(set.flavor()).lacks(set) <= SKIPPED_MAX
 }
 
-/// Returns the errant transactions of a candidate that its binlogs may no longer contain. A replica that asked for them would be
-/// refused, so it skips them. MariaDB's purged set is not read during a failover: the step that skips finds it out.
+/// Returns the errant transactions of a candidate that its binlogs may no longer contain. A replica that
+/// requested them would be refused, so it skips them. MariaDB's purged set is not read during a failover; the
+/// step that skips them determines it.
 pub(super) fn purged(
     state: &State,
     recovery: &Recovery,
-    sets: &Sets,
+    inputs: &Sets,
     facts: &ServerFacts,
 ) -> Option<GtidSet> {
-    let errant = of(state, recovery, sets, facts);
+    let errant = of(state, recovery, inputs, facts);
     let purged = match &errant {
         GtidSet::MySql(_) => errant.meet(facts.purged.as_ref()?),
         GtidSet::MariaDb(_) => errant,

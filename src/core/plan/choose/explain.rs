@@ -16,10 +16,15 @@ pub(super) fn explain(
 ) {
     let lacks = held.subtract(&chosen.will_hold());
     let holds = match (lacks.is_empty(), kind) {
-        (true, _) if chosen.catch_up.is_some() => "will hold everything that was received".to_owned(),
-        (true, _) => "holds everything that was received".to_owned(),
-        (false, Kind::Switchover) => format!("is waited for until it holds everything, {lacks} now"),
-        (false, _) => format!("holds most (lacks {lacks}{})", chosen.unusable_donors_text()),
+        (true, _) if chosen.catch_up.is_some() => {
+            "will have everything that the replicas received".to_owned()
+        }
+        (true, _) => "has everything that the replicas received".to_owned(),
+        (false, Kind::Switchover) => format!("will catch up before it is promoted (now lacks {lacks})"),
+        (false, _) => format!(
+            "is the most up to date, but received transactions are lost (it lacks {lacks}{})",
+            chosen.unusable_donors_text()
+        ),
     };
     let to_apply = chosen.facts.executed.lacks(&chosen.in_hand);
     let catch_up = chosen.catch_up.as_ref().map(|catch_up| format!("; {catch_up}")).unwrap_or_default();
@@ -28,21 +33,21 @@ pub(super) fn explain(
         server: chosen.member.server.clone(),
         address: chosen.member.address.to_string(),
         chosen: true,
-        why: format!("{holds}, {to_apply} still to apply, rule {}{catch_up}{against}", chosen.rule),
+        why: format!("{holds}, {to_apply} still to apply, promotion rule {}{catch_up}{against}", chosen.rule),
     });
     for other in others {
         considered.push(passed(other.member, behind(kind, chosen, other, held)));
     }
 }
 
-/// Why one comes after the chosen one: the first rule by which they differ.
+/// Returns why `other` is ranked after the chosen candidate: the first criterion in which they differ.
 fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &GtidSet) -> String {
     let lacks = held.subtract(&other.will_hold());
     if kind == Kind::Switchover {
         if other.lags() && !chosen.lags() {
             return match other.lag_s {
                 Some(lag) => format!("it lags by {lag} s"),
-                None => "how far it lags is not known".into(),
+                None => "its lag is unknown".into(),
             };
         }
     } else if !lacks.is_empty() && !held.subtract(&chosen.will_hold()).contains(&lacks) {
@@ -61,10 +66,13 @@ fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &Gtid
         return format!("it lacks {}", catch_up.missing);
     }
     if other.rule != chosen.rule {
-        return format!("its promotion rule is {}, the chosen one's {}", other.rule, chosen.rule);
+        return format!("its promotion rule is {}, and the chosen server's is {}", other.rule, chosen.rule);
     }
     if let (None, Some(source)) = (chosen.behind, other.behind) {
-        return format!("it holds no more than the chosen one, and stands behind {}", source.address);
+        return format!(
+            "it is no more up to date than the chosen server, and replicates through {}",
+            source.address
+        );
     }
-    "as good as the chosen one, which comes first by datacenter, lag or address".into()
+    format!("equally up to date; {} was preferred by datacenter, lag or address", chosen.member.address)
 }

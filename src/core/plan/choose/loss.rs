@@ -1,4 +1,5 @@
-//! When a failover is refused for what it would lose, or might. An operator waives each of these by `loss`.
+//! Refuses a failover that would or might lose data. An operator can override each refusal with the `loss`
+//! waiver.
 
 use super::{Candidate, Sets, passed_by};
 use crate::{
@@ -15,12 +16,13 @@ use crate::{
     model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
 };
 
-/// P6: a write was acknowledged by k ackers. If k or more of them were not reached, or may have lost what they held, or hold
-/// what is not counted, one may be on none that was. `held`: what counts.
+/// Checks that no acknowledged write can be missing (P6). Each write was acknowledged by k ackers. If k or
+/// more ackers are unreachable, may have lost transactions, or have transactions outside `held`, a write may
+/// exist on those alone.
 pub(super) fn check_semi_sync(
     cluster: &Cluster,
     recovery: &Recovery,
-    sets: &Sets,
+    inputs: &Sets,
     held: &GtidSet,
 ) -> Result<(), Refusal> {
     let Some((acks, ackers)) = &recovery.semi_sync else { return Ok(()) };
@@ -28,8 +30,8 @@ pub(super) fn check_semi_sync(
         return Ok(());
     }
     let doubt = |acker: &ServerId| {
-        let Some(facts) = sets.facts.get(acker) else { return Some("not reached".into()) };
-        marks::doubt(sets.marks.get(acker), facts, &passed_by(recovery, facts, sets))
+        let Some(facts) = inputs.facts.get(acker) else { return Some("unreachable".into()) };
+        marks::doubt(inputs.marks.get(acker), facts, &passed_by(recovery, facts, inputs))
             .or_else(|| not_counted(cluster.members.get(acker)?, facts, held))
     };
     let doubts: Vec<String> = ackers
@@ -41,8 +43,8 @@ pub(super) fn check_semi_sync(
         true => Ok(()),
         false => Err(Refusal::PossibleDataLoss {
             why: format!(
-                "a commit waits for {acks} of {} ackers, and {} of them may lack what they acknowledged ({}): a write \
-                 acknowledged by those alone would be missing",
+                "acknowledged writes may be lost: a commit waits for {acks} of {} semi-sync \
+                 replicas, and {} of them may lack what they acknowledged ({})",
                 ackers.len(),
                 doubts.len(),
                 doubts.join("; ")
@@ -51,14 +53,15 @@ pub(super) fn check_semi_sync(
     }
 }
 
-/// What an acker holds and nobody who counts does, where it does not count itself: another server answered at its address, and
-/// the record was not told yet that it stands there again.
+/// Returns a reason if the acker has transactions outside `held` because it is recorded as changed. That
+/// happens when another server ran at its address, and the record does not yet show that the original is
+/// back.
 fn not_counted(acker: &Member, facts: &ServerFacts, held: &GtidSet) -> Option<String> {
     let MemberState::Changed { .. } = acker.state else { return None };
     let in_hand = facts.in_hand();
     let received = in_hand.subtract(&in_hand.written_by(&facts.identity));
     let alone = received.subtract(held);
-    (!alone.is_empty()).then(|| format!("it alone holds {alone}, and its identity changed; confirm it first"))
+    (!alone.is_empty()).then(|| format!("only it has {alone}, and its identity changed; confirm it first"))
 }
 
 fn address(cluster: &Cluster, server: &ServerId) -> String {
@@ -69,23 +72,28 @@ fn address(cluster: &Cluster, server: &ServerId) -> String {
 pub(super) fn check_loss(state: &State, recovery: &Recovery, lost: &GtidSet) -> Result<(), Refusal> {
     let accepted =
         state.policy_of(&recovery.cluster).allow_known_loss || recovery.waived.contains(&Waiver::Loss);
-    // A switchover loses nothing: the candidate waits for equality. Semi-sync: what was not received by the ackers was
-    // not acknowledged; it is recorded, not refused.
+    // A switchover loses nothing, because the candidate catches up. Under semi-sync, transactions that no
+    // acker received were never acknowledged, so their loss is recorded and not refused.
     if lost.is_empty() || accepted || recovery.kind == Kind::Switchover || recovery.semi_sync.is_some() {
         return Ok(());
     }
-    Err(Refusal::PossibleDataLoss { why: format!("{lost} would be lost and policy forbids known loss") })
+    Err(Refusal::PossibleDataLoss {
+        why: format!("transactions {lost} would be lost, which policy (allow_known_loss) forbids"),
+    })
 }
 
-/// The best one is refused, not passed over: any other holds less.
+/// Refuses the failover if the best candidate lags more than policy allows. No other candidate is tried,
+/// because all others have fewer transactions.
 pub(super) fn check_lag(state: &State, recovery: &Recovery, best: &Candidate<'_>) -> Result<(), Refusal> {
-    let most = state.policy_of(&recovery.cluster).failover_lag_max_s;
-    let counts = most > 0 && recovery.kind != Kind::Switchover && !recovery.waived.contains(&Waiver::Loss);
-    match best.lag_s.filter(|lag| counts && *lag > most) {
+    let max_lag_s = state.policy_of(&recovery.cluster).failover_lag_max_s;
+    let counts =
+        max_lag_s > 0 && recovery.kind != Kind::Switchover && !recovery.waived.contains(&Waiver::Loss);
+    match best.lag_s.filter(|lag| counts && *lag > max_lag_s) {
         None => Ok(()),
         Some(lag) => Err(Refusal::PossibleDataLoss {
             why: format!(
-                "the best candidate, {}, lags {lag} s, and policy (failover_lag_max_s) allows {most}",
+                "the best candidate, {}, lags by {lag} s, and policy (failover_lag_max_s) allows \
+                 {max_lag_s} s",
                 best.member.address
             ),
         }),
@@ -105,13 +113,13 @@ mod tests {
         let cluster = samples::cluster(Flavor::MySql, 2);
         let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
         let facts = [(samples::id(2), samples::facts(Flavor::MySql, 2))].into();
-        let sets = Sets { facts, lags: [(samples::id(2), 61)].into(), ..Sets::default() };
-        for (most, waived, promoted) in
+        let inputs = Sets { facts, lags: [(samples::id(2), 61)].into(), ..Sets::default() };
+        for (max_lag_s, waived, promoted) in
             [(0, vec![], true), (61, vec![], true), (60, vec![], false), (60, vec![Waiver::Loss], true)]
         {
-            state.policy.failover_lag_max_s = most;
+            state.policy.failover_lag_max_s = max_lag_s;
             let recovery = Recovery { waived, ..samples::recovery(Flavor::MySql) };
-            assert_eq!(decide(&state, &recovery, &sets).is_ok(), promoted, "{most}");
+            assert_eq!(decide(&state, &recovery, &inputs).is_ok(), promoted, "{max_lag_s}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Who may be promoted, and is only where nobody else is left to lose nothing more: a server on which writes would wait for a
-//! lock, one whose binary log leaves databases out, one that people are at work on, and one with transactions of its own. What speaks against it is said with the choice.
+//! Drawbacks that make a server a last resort: it is promoted only if every other candidate would lose more
+//! data. They are a lock that would block writes, binlog filters, downtime, and errant transactions. The
+//! decision names them.
 
 use std::collections::BTreeMap;
 
@@ -15,35 +16,36 @@ use crate::{
     model::{gtid::GtidSet, server::ServerId},
 };
 
-/// What speaks against a server, the lighter first.
+/// The reasons not to promote a server, least serious first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Against {
-    /// What it wrote itself and nobody else is known to hold.
+    /// Errant transactions: written by the server itself, and not known to be on any other.
     pub own: Option<GtidSet>,
-    /// Its downtime, in words.
+    /// A description of the server's downtime.
     pub downtime: Option<String>,
-    /// What its binary log leaves out and the old primary's did not: those that follow it would never get that.
+    /// A description of binlog filters that the old primary did not have. The server's replicas would never
+    /// receive the filtered changes.
     pub unlogged: Option<String>,
-    /// Why writes would wait there if it were opened now.
+    /// A description of the lock that would block writes if the server were made writable now.
     pub held_off: Option<String>,
 }
 
 impl Against {
-    fn of(state: &State, recovery: &Recovery, candidate: &Candidate<'_>, sets: &Sets) -> Self {
-        let of_old = sets.unlogged.get(&recovery.old_primary.server);
-        let unlogged = sets.unlogged.get(&candidate.member.server).filter(|own| of_old != Some(own));
+    fn of(state: &State, recovery: &Recovery, candidate: &Candidate<'_>, inputs: &Sets) -> Self {
+        let of_old = inputs.unlogged.get(&recovery.old_primary.server);
+        let unlogged = inputs.unlogged.get(&candidate.member.server).filter(|own| of_old != Some(own));
         Self {
-            own: Some(errant_of(candidate, sets)).filter(|own| !own.is_empty()),
+            own: Some(errant_of(candidate, inputs)).filter(|own| !own.is_empty()),
             downtime: downtime(state, &candidate.member.server),
             unlogged: unlogged.map(|what| {
-                format!("its binary log leaves databases out ({what}): its replicas would lack them")
+                format!("its binlog filters exclude databases ({what}), which its replicas would then lack")
             }),
-            held_off: sets.held_off.get(&candidate.member.server).cloned(),
+            held_off: inputs.held_off.get(&candidate.member.server).cloned(),
         }
     }
 
-    /// How much it weighs: a server in downtime may go away in the next moment, one that logs less lets its replicas drift apart
-    /// unseen, one under a lock takes no write in this one.
+    /// Returns the combined severity. A server in downtime may be shut down at any moment; one with binlog
+    /// filters lets its replicas diverge unnoticed; one that is blocked by a lock cannot take writes at all.
     pub fn weight(&self) -> u8 {
         8 * u8::from(self.held_off.is_some())
             + 4 * u8::from(self.unlogged.is_some())
@@ -51,14 +53,14 @@ impl Against {
             + u8::from(self.own.is_some())
     }
 
-    /// Returns whether errant transactions are all that speaks against the server.
+    /// Returns whether errant transactions are the server's only drawback.
     pub fn is_only_errant(&self) -> bool {
         self.own.is_some() && self.downtime.is_none() && self.unlogged.is_none() && self.held_off.is_none()
     }
 
-    /// In a sentence.
+    /// Describes the drawbacks, if there are any.
     pub fn text(&self) -> Option<String> {
-        let own = self.own.as_ref().map(|own| format!("it holds errant transactions: {own}"));
+        let own = self.own.as_ref().map(|own| format!("it has errant transactions: {own}"));
         let all = [self.held_off.clone(), self.unlogged.clone(), self.downtime.clone(), own];
         let all: Vec<String> = all.into_iter().flatten().collect();
         (!all.is_empty()).then(|| all.join("; "))
@@ -70,15 +72,15 @@ pub(super) fn downtime(state: &State, server: &ServerId) -> Option<String> {
     state.downtimes.get(server).map(|pause| format!("it is in downtime (by {}: {})", pause.by, pause.why))
 }
 
-/// Finds out what speaks against each candidate.
-pub(super) fn assess(state: &State, recovery: &Recovery, candidates: &mut [Candidate<'_>], sets: &Sets) {
+/// Determines the drawbacks of each candidate.
+pub(super) fn assess(state: &State, recovery: &Recovery, candidates: &mut [Candidate<'_>], inputs: &Sets) {
     for candidate in candidates {
-        candidate.against = Against::of(state, recovery, candidate, sets);
+        candidate.against = Against::of(state, recovery, candidate, inputs);
     }
 }
 
-/// Passes over those against whom something speaks, where another is left that holds as much of what was received. A switchover
-/// waits for equality: there any other is enough.
+/// Removes each candidate with drawbacks if a candidate without any has received as much. In a switchover any
+/// candidate without drawbacks suffices, because it will catch up.
 pub(super) fn hold_back(
     recovery: &Recovery,
     candidates: &mut Vec<Candidate<'_>>,
@@ -103,20 +105,21 @@ pub(super) fn hold_back(
     considered.extend(held_back.iter().filter_map(|c| Some(passed(c.member, c.against.text()?))));
 }
 
-/// What a server wrote itself and nobody else, the old primary included, is known to hold.
-fn errant_of(candidate: &Candidate<'_>, sets: &Sets) -> GtidSet {
+/// Returns the transactions that a server wrote itself and that no other server, including the old primary,
+/// is known to have.
+fn errant_of(candidate: &Candidate<'_>, inputs: &Sets) -> GtidSet {
     let mut elsewhere = GtidSet::empty(candidate.in_hand.flavor());
-    for (server, facts) in &sets.facts {
+    for (server, facts) in &inputs.facts {
         if server != &candidate.member.server {
             elsewhere.merge(&facts.in_hand());
         }
     }
-    if let Some(old) = &sets.old_primary {
+    if let Some(old) = &inputs.old_primary {
         elsewhere.merge(old);
     }
     let mut own = candidate.in_hand.written_by(&candidate.facts.identity).subtract(&elsewhere);
-    if let Some((source, old)) = candidate.behind.zip(sets.old_primary.as_ref()) {
-        // All replicas of that one hold it, and it is none the less errant.
+    if let Some((source, old)) = candidate.behind.zip(inputs.old_primary.as_ref()) {
+        // The intermediate source's own writes are errant, even though all its replicas have them.
         own.merge(&candidate.in_hand.written_by(&source.identity).subtract(old));
     }
     own

@@ -1,5 +1,5 @@
-//! Replicas of the old primary's replicas. They stand in for a source that cannot take over: one that died with the primary, or a
-//! binlog server.
+//! Second-tier replicas: the replicas of the old primary's replicas. They become candidates if their source
+//! cannot be promoted, because it died with the primary or is a binlog server.
 
 use std::borrow::Cow;
 
@@ -12,54 +12,64 @@ use crate::{
     model::facts::Receiver,
 };
 
-/// The source of a member of the second tier that this recovery reads.
+/// Returns the member's source if the member is a second-tier replica that this recovery reads.
 pub fn source<'a>(cluster: &'a Cluster, recovery: &Recovery, member: &Member) -> Option<&'a Member> {
     let source = cluster.between(&recovery.old_primary.server, member)?;
     recovery.revoked.iter().any(|read| read.target.server == member.server).then_some(source)
 }
 
-/// Whether it goes on receiving meanwhile: its binlog server is stopped instead, and gives it the rest.
+/// Returns whether the member replicates from a binlog server. Such a member keeps receiving: the binlog
+/// server is stopped instead, and sends it the remaining transactions.
 pub fn is_fed(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     source(cluster, recovery, member).is_some_and(Member::is_binlog_server)
 }
 
-/// Why one that is no direct replica may not be promoted.
+/// Returns why a server that is not a direct replica of the old primary may not be promoted.
 pub(super) fn hinders(
     cluster: &Cluster,
     recovery: &Recovery,
     member: &Member,
-    sets: &Sets,
+    inputs: &Sets,
 ) -> Option<String> {
     let Some(source) = source(cluster, recovery, member) else {
-        return Some("it is no direct replica of the old primary".into());
+        return Some(
+            "it is a second-tier replica, or otherwise not a direct replica of the old primary".into(),
+        );
     };
     let (server, address) = (&source.server, &source.address);
     if source.is_binlog_server() {
         return None;
     }
-    if sets.facts.contains_key(server) {
-        return Some(format!("its source {address} answers"));
+    if inputs.facts.contains_key(server) {
+        return Some(format!("it is a second-tier replica, and its source {address} is reachable"));
     }
-    let unlogged =
-        sets.unlogged.get(server).filter(|own| sets.unlogged.get(&recovery.old_primary.server) != Some(own));
-    (unlogged.is_some() || !sets.passing_all.contains(server))
-        .then(|| format!("its source {address} was not seen to pass everything on: no filters, no second source, all logged"))
+    let unlogged = inputs
+        .unlogged
+        .get(server)
+        .filter(|own| inputs.unlogged.get(&recovery.old_primary.server) != Some(own));
+    (unlogged.is_some() || !inputs.passing_all.contains(server)).then(|| {
+        format!(
+            "its source {address} is not known to have passed on every transaction (that requires no \
+             filters, a single source, and log_replica_updates)"
+        )
+    })
 }
 
-/// The sets as if those of the second tier replicated from the old primary, and had received what their binlog server has for them.
-pub(super) fn as_replicas<'a>(cluster: &Cluster, recovery: &Recovery, sets: &'a Sets) -> Cow<'a, Sets> {
-    let mut seen = Cow::Borrowed(sets);
-    for member in cluster.members.values().filter(|member| sets.facts.contains_key(&member.server)) {
+/// Returns the inputs as if second-tier replicas replicated from the old primary, and had already received
+/// everything on their binlog server.
+pub(super) fn as_replicas<'a>(cluster: &Cluster, recovery: &Recovery, inputs: &'a Sets) -> Cow<'a, Sets> {
+    let mut adjusted = Cow::Borrowed(inputs);
+    for member in cluster.members.values().filter(|member| inputs.facts.contains_key(&member.server)) {
         let Some(source) = source(cluster, recovery, member) else { continue };
-        let kept = sets.facts.get(&source.server).filter(|_| source.is_binlog_server());
+        let binlog_server = inputs.facts.get(&source.server).filter(|_| source.is_binlog_server());
         let channels =
-            seen.to_mut().facts.get_mut(&member.server).into_iter().flat_map(|facts| &mut facts.channels);
+            adjusted.to_mut().facts.get_mut(&member.server).into_iter().flat_map(|facts| &mut facts.channels);
         for channel in channels.filter(|channel| channel.is_from(&source.identity, &source.address)) {
-            if let Some(kept) = kept.filter(|_| channel.receiver == Receiver::Running) {
-                channel.received.merge(&kept.executed);
+            if let Some(binlog_server) = binlog_server.filter(|_| channel.receiver == Receiver::Running) {
+                channel.received.merge(&binlog_server.executed);
             }
             (channel.source, channel.source_uuid) = (recovery.old_primary.address.clone(), None);
         }
     }
-    seen
+    adjusted
 }
