@@ -1,4 +1,5 @@
-//! Whether a cluster's semi-sync is what P6 means by it, from observations of its primary and replicas.
+//! Determines from probed facts whether a cluster's semi-sync setup protects acknowledged writes, as P6
+//! requires.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,8 +16,8 @@ use crate::{
     },
 };
 
-/// Durability as it is observed of a cluster with this primary and these members. `facts` of all of them that were read
-/// lately; nothing is concluded about the others.
+/// Returns the cluster's observed durability. `facts` contains the servers that were read recently; the
+/// result is `None` if it depends on any other server.
 pub fn observed<'a>(
     primary: &ServerId,
     members: impl IntoIterator<Item = &'a Member>,
@@ -67,36 +68,42 @@ pub fn weakness(semi: &SemiSync) -> Option<String> {
         return Some("semi-sync is off on the primary".into());
     }
     if semi.source_status != Some(true) {
-        return Some("the semi-sync source has fallen back to asynchronous".into());
+        return Some("semi-sync on the primary has fallen back to asynchronous replication".into());
     }
     match semi.source_timeout_ms {
         Some(ms) if ms >= FOREVER_MS || planted(Mistake::SemiSyncTimeoutIgnored) => {}
         Some(ms) => {
             return Some(format!(
-                "the semi-sync time-out is {ms} ms: the source gives up waiting and acknowledges; set it to its maximum"
+                "the semi-sync timeout is {ms} ms, after which the primary commits without an \
+                 acknowledgement; set it to its maximum"
             ));
         }
-        None => return Some("the semi-sync time-out is not known".into()),
+        None => return Some("the semi-sync timeout is not known".into()),
     }
-    (semi.source_wait_no_replica == Some(false))
-        .then(|| "wait_no_replica is off: with no acker connected the source acknowledges at once".into())
+    (semi.source_wait_no_replica == Some(false)).then(|| {
+        "wait_no_replica is off, so the primary commits without waiting while no semi-sync \
+             replica is connected"
+            .into()
+    })
 }
 
-/// Says that a commit waits for more acknowledgements than there are ackers.
+/// Returns the reason for a primary whose commits wait for more acknowledgements than there are ackers.
 pub fn too_few(acks: u32, ackers: usize) -> String {
-    format!("a commit waits for {acks} acknowledgements and {ackers} ackers are there")
+    format!("a commit waits for {acks} acknowledgements, but there are only {ackers} semi-sync replicas")
 }
 
-/// Says that an unknown acker may be this binlog server. Later releases of MaxScale can acknowledge, and do not show it.
+/// Returns the reason for an unknown acker that may be this binlog server. Later releases of MaxScale can
+/// acknowledge without reporting it.
 pub fn binlog_server_may_acknowledge(relay: &Member) -> String {
     format!(
-        "more acknowledge than are known to, perhaps binlog server {}: switch its rpl_semi_sync_slave_enabled off",
+        "an unknown replica acknowledges commits, perhaps binlog server {}; switch its \
+         rpl_semi_sync_slave_enabled off",
         relay.address
     )
 }
 
-/// Who is on record as an acker and would not be by what is observed now. What they acknowledged before may be nowhere else: they
-/// stay on record until the others hold it ([`hold_all`]).
+/// Returns the recorded ackers that are no longer observed as ackers. Writes that they acknowledged may exist
+/// nowhere else, so they stay on record until the other ackers have caught up ([`hold_all`]).
 pub fn leaving(before: &Durability, now: &Durability) -> Vec<ServerId> {
     let (Durability::SemiSync { ackers: before, .. }, Durability::SemiSync { ackers: now, .. }) =
         (before, now)
@@ -106,7 +113,8 @@ pub fn leaving(before: &Durability, now: &Durability) -> Vec<ServerId> {
     before.iter().filter(|server| !now.contains(server)).cloned().collect()
 }
 
-/// Whether a server may acknowledge what `primary` commits, by its facts: it receives from it, and its switch is on.
+/// Returns whether a server may acknowledge commits of `primary`: it replicates from it, and its replica side
+/// is not known to be off.
 pub fn acknowledges(facts: &ServerFacts, primary: &Member) -> bool {
     let receives = facts
         .channel_from(&primary.identity, &primary.address, "")
@@ -114,7 +122,8 @@ pub fn acknowledges(facts: &ServerFacts, primary: &Member) -> bool {
     receives && (facts.semi_sync.replica_enabled != Some(false) || has_replica_side(facts))
 }
 
-/// Whether these hold all that the primary had executed when it was read, before them.
+/// Returns whether the ackers have everything that the primary had executed. The primary must have been read
+/// before them.
 pub fn hold_all(primary: &ServerFacts, ackers: &[ServerFacts]) -> bool {
     let executed = primary.executed.position();
     ackers.iter().all(|acker| acker.in_hand().contains(&executed))
@@ -125,7 +134,7 @@ mod tests {
     use super::*;
     use crate::{core::samples, model::server::Flavor};
 
-    /// A primary in semi-sync as it should be, with two ackers; `change` breaks something.
+    /// Returns the durability of a correctly configured primary with two ackers, after `change` is applied.
     fn judged(change: impl FnOnce(&mut BTreeMap<ServerId, ServerFacts>)) -> Option<Durability> {
         let cluster = samples::cluster(Flavor::MySql, 3);
         let mut facts: BTreeMap<ServerId, ServerFacts> =
@@ -152,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acker_that_leaves_is_told_from_one_that_stays() {
+    fn leaving_returns_only_the_ackers_that_are_gone() {
         let semi = |ackers: &[u32]| Durability::SemiSync {
             acks: 1,
             ackers: ackers.iter().map(|n| samples::id(*n)).collect(),
@@ -164,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_receives_with_its_switch_on_may_acknowledge() {
+    fn a_receiving_replica_with_semi_sync_enabled_may_acknowledge() {
         let primary = samples::member(Flavor::MySql, 1);
         let mut facts = samples::facts(Flavor::MySql, 2);
         for (receiver, switch, may) in [
@@ -183,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_others_hold_what_the_primary_had_when_it_was_read() {
+    fn ackers_are_caught_up_only_if_all_received_the_primarys_set() {
         let mut primary = samples::facts(Flavor::MySql, 1);
         let of = |to: u32| samples::set(&format!("00000000-0000-0000-0000-000000000001:1-{to}"));
         primary.executed = of(10);
@@ -208,12 +217,12 @@ mod tests {
         assert!(broken(&|f| f.semi_sync.source_timeout_ms = Some(10_000)).contains("10000 ms"));
         assert!(broken(&|f| f.semi_sync.source_timeout_ms = None).contains("not known"));
         assert!(broken(&|f| f.semi_sync.source_wait_no_replica = Some(false)).contains("wait_no_replica"));
-        assert!(broken(&|f| f.semi_sync.source_wait_for = Some(3)).contains("2 ackers are there"));
+        assert!(broken(&|f| f.semi_sync.source_wait_for = Some(3)).contains("only 2 semi-sync replicas"));
         assert!(broken(&|f| f.semi_sync.source_enabled = Some(false)).contains("2 of its replicas"));
     }
 
     #[test]
-    fn nothing_is_concluded_about_whoever_was_not_read() {
+    fn durability_is_unknown_if_a_server_was_not_read() {
         assert_eq!(judged(|facts| drop(facts.remove(&samples::id(1)))), None);
         assert_eq!(judged(|facts| drop(facts.remove(&samples::id(3)))), None);
     }

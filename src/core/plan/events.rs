@@ -1,4 +1,4 @@
-//! Scheduled events follow the primary.
+//! Plans moving scheduled events to a new primary.
 //!
 //! Replication does not carry an event's status: enabled, disabled and finished events are all replica-side disabled on a replica.
 //! The status is therefore taken from the old primary. After a switchover the old primary is read again, which is exact. After a
@@ -29,7 +29,7 @@ const ALTER_TAKES_S: u64 = 60;
 /// The events whose status is to be set on the new primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    /// The recovery.
+    /// The ID of the recovery that changed the primary.
     pub recovery: u64,
     /// The events as they were last seen on the old primary.
     pub events: Vec<ScheduledEvent>,
@@ -62,12 +62,13 @@ impl Move {
     }
 }
 
-/// Returns what is to be done about events after the last change of the primary. Returns `None` once the step is recorded, while a
-/// recovery runs, and if policy leaves events to operators. `seen` gives what this node knows of a server.
+/// Returns the events to move after the last change of the primary. Returns `None` once the step is recorded,
+/// while a recovery runs, and if policy leaves events to operators. `observation_of` returns this node's
+/// observation of a server.
 pub fn to_move<'a>(
     state: &State,
     cluster: &Cluster,
-    seen: impl Fn(&ServerId) -> Option<&'a Observation>,
+    observation_of: impl Fn(&ServerId) -> Option<&'a Observation>,
 ) -> Option<Move> {
     if cluster.slot.is_some() || state.policy_of(&cluster.id).scheduled_events == ScheduledEvents::Leave {
         return None;
@@ -76,7 +77,8 @@ pub fn to_move<'a>(
     if last.steps.iter().any(|step| step.step == STEP) {
         return None;
     }
-    let (old, new) = (seen(&last.old_primary.server), cluster.primary.as_ref().and_then(&seen));
+    let (old, new) =
+        (observation_of(&last.old_primary.server), cluster.primary.as_ref().and_then(&observation_of));
     let routine = old.and_then(|old| old.facts.as_ref()?.routine.as_ref());
     let events = routine.map(|routine| before_fence(cluster.flavor, routine)).unwrap_or_default();
     // An old primary that this node never saw is assumed to be configured like the new one.
@@ -169,16 +171,17 @@ pub fn needs_inventory(primary: &ServerFacts) -> bool {
     matters && primary.writable() && age_s.is_some_and(|age_s| age_s >= INVENTORY_INTERVAL_S)
 }
 
-fn scheduler_runs(seen: &Observation) -> Option<bool> {
-    seen.access.as_ref()?.setting("event_scheduler").map(|value| value == "ON")
+fn scheduler_runs(observation: &Observation) -> Option<bool> {
+    observation.access.as_ref()?.setting("event_scheduler").map(|value| value == "ON")
 }
 
-/// The recovery or switchover that made the present primary.
+/// Returns the failover or switchover that promoted the current primary.
 fn last_change<'a>(state: &'a State, cluster: &Cluster) -> Option<&'a Recovery> {
-    let of_it = |r: &&Recovery| r.cluster == cluster.id && r.epoch + 1 == cluster.epoch;
-    let last = state.recoveries.values().rev().find(of_it)?;
-    let by_it = last.decision.as_ref().map(|decision| &decision.candidate.server) == cluster.primary.as_ref();
-    (last.ending == Some(Ending::Succeeded) && by_it).then_some(last)
+    let is_previous_epoch = |r: &&Recovery| r.cluster == cluster.id && r.epoch + 1 == cluster.epoch;
+    let last = state.recoveries.values().rev().find(is_previous_epoch)?;
+    let promoted_current =
+        last.decision.as_ref().map(|decision| &decision.candidate.server) == cluster.primary.as_ref();
+    (last.ending == Some(Ending::Succeeded) && promoted_current).then_some(last)
 }
 
 #[cfg(test)]
@@ -252,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switchover_goes_by_what_the_old_primary_has_at_the_end() {
+    fn a_switchover_uses_the_old_primarys_final_events() {
         let old = samples::member(Flavor::MariaDb, 1).target();
         let events =
             vec![event("disabled late", EventStatus::Running), event("by a user", EventStatus::Disabled)];
@@ -276,7 +279,7 @@ mod tests {
         assert_eq!(names(&changes.disable), ["disabled late", "by a user"]);
     }
 
-    /// Server 1 was replaced by server 2; `app.nightly` ran there.
+    /// Returns a state in which server 2 has replaced server 1, on which `app.nightly` was running.
     fn replaced() -> (State, Observation) {
         let mut cluster = samples::cluster(Flavor::MySql, 3);
         (cluster.primary, cluster.epoch) = (Some(samples::id(2)), 2);
@@ -333,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ran_on_the_old_primary_is_moved_once() {
+    fn running_events_are_moved_once() {
         let (mut state, old) = replaced();
         let found = wanted(&state, &old).expect("it is to be moved");
         assert_eq!((found.recovery, found.events[0].to_string().as_str()), (5, "app.nightly"));
@@ -346,12 +349,12 @@ mod tests {
             took_ms: 0,
         };
         state.recoveries.get_mut(&5).expect("the recovery").steps.push(record);
-        assert_eq!(wanted(&state, &old), None, "the record has it");
+        assert_eq!(wanted(&state, &old), None, "the step is already recorded");
     }
 
-    /// An inventory is a minute old at times, and a fence has stopped them by the next one.
+    /// An inventory can be a minute old, and by the next one a fence has stopped the events.
     #[test]
-    fn events_that_nobody_saw_move_where_the_scheduler_ran() {
+    fn a_move_is_planned_without_known_events_if_the_scheduler_ran() {
         let (state, _) = replaced();
         assert_eq!(wanted(&state, &seen(vec![], "ON")).expect("there may be some").events, []);
         assert_eq!(wanted(&state, &seen(vec![], "OFF")), None);
@@ -359,12 +362,16 @@ mod tests {
         for (scheduler, moved) in [("ON", true), ("OFF", false)] {
             let new = seen(vec![], scheduler);
             let found = to_move(&state, cluster, |server| (*server == samples::id(2)).then_some(&new));
-            assert_eq!(found.is_some(), moved, "the old one was never seen, the new one says {scheduler}");
+            assert_eq!(
+                found.is_some(),
+                moved,
+                "the old primary was never observed, and the new one reports {scheduler}"
+            );
         }
     }
 
     #[test]
-    fn events_stay_where_policy_or_a_recovery_says_so() {
+    fn events_are_not_moved_against_policy_or_during_a_recovery() {
         let (state, old) = replaced();
         let mut left = state.clone();
         left.policy.scheduled_events = ScheduledEvents::Leave;
@@ -374,6 +381,6 @@ mod tests {
         assert_eq!(wanted(&busy, &old), None);
         let mut moved = state;
         moved.clusters.values_mut().for_each(|cluster| cluster.epoch = 3);
-        assert_eq!(wanted(&moved, &old), None, "another change came behind it");
+        assert_eq!(wanted(&moved, &old), None, "the primary has changed again");
     }
 }

@@ -1,8 +1,9 @@
-//! What the voters remember of what each server held (P6), and what that says of what was read of it now.
+//! GTID watermarks: the transactions that the voters have seen on each server. Comparing them with a server's
+//! current facts shows whether it has lost any (P6).
 //!
-//! An acker acknowledges what it has *received*; a machine that loses power keeps what it has *synced*. Whoever came back is
-//! taken at its word again only when a voter saw it, after that start, hold all that the primary had executed by then:
-//! whatever it had acknowledged in an earlier life is part of that.
+//! An acker acknowledges what it has *received*, but after a power failure it keeps only what it has
+//! *synced*. A restarted acker is therefore trusted again only after a voter has seen it, since that restart,
+//! with everything that the primary had executed. That includes whatever it acknowledged before the restart.
 
 #[cfg(test)]
 mod tests;
@@ -20,67 +21,73 @@ use crate::{
     },
 };
 
-/// What is remembered of one server.
+/// The watermark of one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remembered {
-    /// All that it was seen to hold.
+    /// All transactions that the server was seen to have.
     pub held: GtidSet,
-    /// Starts of the server, as its facts date them (Unix seconds), since which it was seen to hold all that the primary
-    /// had executed.
+    /// The start times (Unix seconds, from its facts) of the server's boots during which it was seen caught
+    /// up with the primary.
     pub caught_up: BTreeSet<u64>,
 }
 
-/// Marks by server.
+/// The watermark of each server.
 pub type Marks = BTreeMap<ServerId, Remembered>;
 
-/// Takes what another voter remembers into `marks`: what any of them saw counts.
-pub fn raise(marks: &mut Marks, others: Marks) {
+/// Merges another voter's watermarks, so that the observations of any voter count.
+pub fn raise(watermarks: &mut Marks, others: Marks) {
     for (server, other) in others {
-        match marks.get_mut(&server) {
-            Some(mark) => {
-                mark.held.merge(&other.held);
-                mark.caught_up.extend(other.caught_up);
+        match watermarks.get_mut(&server) {
+            Some(watermark) => {
+                watermark.held.merge(&other.held);
+                watermark.caught_up.extend(other.caught_up);
             }
-            None => drop(marks.insert(server, other)),
+            None => drop(watermarks.insert(server, other)),
         }
     }
 }
 
-/// What a server was seen to hold and does not now; `None` for one that holds it all. `passed`: what it received though its
-/// facts do not name it, as on MariaDB what stands before the place that it has read to.
-pub fn shrunk(mark: Option<&Remembered>, now: &ServerFacts, passed: &GtidSet) -> Option<GtidSet> {
+/// Returns the transactions in the server's watermark that it no longer has, or `None` if it has them all.
+/// `implied` contains transactions that it received although its facts do not list them, such as those before
+/// a MariaDB replica's received position.
+pub fn shrunk(watermark: Option<&Remembered>, now: &ServerFacts, implied: &GtidSet) -> Option<GtidSet> {
     let mut has = now.in_hand();
-    has.merge(passed);
-    let held = &mark?.held;
+    has.merge(implied);
+    let held = &watermark?.held;
     (!has.contains(held) && !planted(Mistake::ShrunkSetAccepted)).then(|| held.subtract(&has))
 }
 
-/// Why an old primary that is read-only is not opened again: it lacks a part of what it wrote itself (`must_hold`), so a
-/// power failure took it (no `sync_binlog=1`), and it would give those numbers to other transactions. One whose `read_only` is
-/// off does that already, or a person opened it; or commits wait there (MySQL's `offline_mode` keeps clients and
-/// acknowledgements out), which the set shows only when they have ended.
+/// Returns why a read-only old primary must not be made writable again: it lacks some of its own transactions
+/// in `must_hold`. It lost them in a power failure (without `sync_binlog=1`), and would reuse their GTIDs for
+/// other transactions.
+///
+/// A server whose `read_only` is off is not checked. Either it is reusing them already, or an operator made
+/// it writable, or commits are waiting on it and appear in its set only once they finish (MySQL's
+/// `offline_mode` keeps out both clients and acknowledgements).
 pub fn unfit_to_open(now: &ServerFacts, must_hold: &GtidSet) -> Option<String> {
     let lost = now.executed.lost_of_its_own(&now.identity, must_hold);
     let is_fit = !now.read_only || lost.is_empty();
     (!is_fit && !planted(Mistake::ShortenedPrimaryOpened)).then(|| {
         format!(
-            "it lacks what it wrote itself and held before, or others hold, and would give those numbers to other transactions: \
-             promote another server (quorate failover --waive verdict), or open it by hand (SET GLOBAL read_only=OFF) and lose \
-             it; missing: {lost}"
+            "it has lost transactions that it committed (missing: {lost}), and would reuse their \
+             GTIDs. Promote another server (quorate failover --waive verdict), or accept the loss and \
+             make it writable manually (SET GLOBAL read_only=OFF)"
         )
     })
 }
 
-/// Why what an acker holds now may lack something that it acknowledged; `None` when it does not. `passed`: see [`shrunk`].
-pub fn doubt(mark: Option<&Remembered>, now: &ServerFacts, passed: &GtidSet) -> Option<String> {
-    if let Some(shrunk) = shrunk(mark, now, passed) {
-        return Some(format!("it held {shrunk} before and does not now"));
+/// Returns why an acker may have lost transactions that it acknowledged, or `None` if it cannot have. See
+/// [`shrunk`] for `implied`.
+pub fn doubt(watermark: Option<&Remembered>, now: &ServerFacts, implied: &GtidSet) -> Option<String> {
+    if let Some(shrunk) = shrunk(watermark, now, implied) {
+        return Some(format!("it has lost transactions that it had before ({shrunk})"));
     }
-    let since_start = mark.zip(now.started_at_s).is_some_and(|(mark, started)| {
-        mark.caught_up.iter().any(|caught_up| is_same_start(*caught_up, started))
+    let since_start = watermark.zip(now.started_at_s).is_some_and(|(watermark, started)| {
+        watermark.caught_up.iter().any(|caught_up| is_same_start(*caught_up, started))
     });
     (!since_start && !planted(Mistake::RestartedAckerTrusted)).then(|| {
-        "no node saw it hold all that the primary had executed since it was started; what it had received before may be lost"
+        "it has not been seen caught up with the primary since it was started, so it may have lost \
+         transactions that it received earlier"
             .into()
     })
 }

@@ -1,4 +1,5 @@
-//! Every rule of the choice of a new primary: who is passed over and why, who comes first, what is refused.
+//! Tests every rule for choosing a new primary: which servers are excluded and why, how the rest are ranked,
+//! and when the promotion is refused.
 
 mod catch_up;
 mod mariadb;
@@ -17,7 +18,8 @@ use crate::{
 const PRIMARY: &str = "00000000-0000-0000-0000-000000000001";
 const THIRD: &str = "00000000-0000-0000-0000-000000000003";
 
-/// `db1` is dead; `db2`, `db3` and `db4` received and applied 1-10, their receivers stand.
+/// A failover in which `db1` is dead. `db2`, `db3` and `db4` have applied transactions 1-10, and their
+/// receivers are stopped.
 struct Case {
     state: State,
     recovery: Recovery,
@@ -58,7 +60,7 @@ impl Case {
         Self { state, recovery: Recovery { kind, ..samples::recovery(Flavor::MySql) }, sets }
     }
 
-    /// MariaDB; each server has executed so much, and received up to that place.
+    /// Builds a MariaDB case from each server's number, executed set and received position.
     fn mariadb(sets: [(u32, &str, &str); 3]) -> Self {
         let mut case = Self::new();
         let cluster = samples::cluster(Flavor::MariaDb, 4);
@@ -95,7 +97,7 @@ impl Case {
         self.facts(n).executed = held;
     }
 
-    /// Server `n` was seen to hold 1-`to`.
+    /// Sets the watermark of server `n` to 1-`to`.
     fn held(&mut self, n: u32, to: u32) {
         self.sets.marks.get_mut(&id(n)).unwrap().held = set(&format!("{PRIMARY}:1-{to}"));
     }
@@ -109,7 +111,7 @@ impl Case {
         self.state.downtimes.insert(id(n), pause);
     }
 
-    /// Server `n` ran a `FLUSH` of its own, so many times.
+    /// Gives server `n` this many errant transactions, as local `FLUSH` statements would.
     fn flushed(&mut self, n: u32, times: u32) {
         let own = set(&format!("{}:1-{times}", id(n)));
         self.facts(n).executed.merge(&own);
@@ -133,11 +135,16 @@ impl Case {
             Err(Refusal::NoSafeCandidate { considered }) => considered,
             Err(other) => panic!("{other}"),
         };
-        considered.into_iter().find(|c| c.server == id(n)).expect("each member has its sentence").why
+        considered
+            .into_iter()
+            .find(|c| c.server == id(n))
+            .expect("the decision gives a reason for every member")
+            .why
     }
 }
 
-/// What is against db2, and the words that say so; db3 is then chosen, and with the same against all, nobody.
+/// Each row breaks one rule and gives the expected reason. If db2 breaks the rule, db3 is chosen; if all
+/// replicas do, none is.
 #[test]
 fn each_hard_rule_passes_a_server_over_and_says_why() {
     type Breaks = fn(&mut Case, u32);
@@ -145,40 +152,40 @@ fn each_hard_rule_passes_a_server_over_and_says_why() {
         ("its identity changed (server_uuid)", |case, n| {
             case.member(n).state = MemberState::Changed { what: "server_uuid".into() };
         }),
-        ("quarantined: holds x:1", |case, n| {
+        ("quarantined: has transactions that the primary lacks (x:1)", |case, n| {
             case.member(n).state = MemberState::Quarantined { errant: "x:1".into(), why: "returned".into() };
         }),
-        ("a replaced primary that has not returned", |case, n| {
+        ("a former primary that has not rejoined", |case, n| {
             case.member(n).state = MemberState::Replaced;
         }),
         ("its promotion rule is must_not", |case, n| case.rule(n, PromotionRule::MustNot)),
-        ("its receiver was not seen stopped: what it holds is unknown", |case, n| {
-            drop(case.sets.facts.remove(&id(n)))
-        }),
+        ("its IO thread was not confirmed stopped", |case, n| drop(case.sets.facts.remove(&id(n)))),
         ("it has 1 sources; multi-source servers are never promoted", |case, n| case.member(n).channels = 2),
-        ("it replicates from nobody", |case, n| case.facts(n).channels.clear()),
-        ("it is no direct replica of the old primary", |case, n| case.member(n).source = Some(id(9))),
+        ("it is not a replica", |case, n| case.facts(n).channels.clear()),
+        ("not a direct replica of the old primary", |case, n| case.member(n).source = Some(id(9))),
         ("it does not replicate by GTID", |case, n| case.channel(n).by_gtid = false),
-        ("it does not log what it applies", |case, n| case.facts(n).log_replica_updates = false),
+        ("it does not write replicated transactions to its binlog", |case, n| {
+            case.facts(n).log_replica_updates = false
+        }),
         ("it has replication filters", |case, n| case.channel(n).filtered = true),
-        ("its applier is broken: error 1062, duplicate", |case, n| {
+        ("its SQL thread has failed: error 1062, duplicate", |case, n| {
             case.channel(n).applier_error = Some((1062, "duplicate".into()));
         }),
-        ("it is delayed by 3600 s on purpose", |case, n| case.channel(n).delay_s = 3600),
-        ("before and does not now", |case, n| {
+        ("it is a delayed replica (3600 s)", |case, n| case.channel(n).delay_s = 3600),
+        ("it has lost transactions that it had before", |case, n| {
             case.held(n, 11);
         }),
     ];
-    for (words, breaks) in rules {
+    for (expected, breaks) in rules {
         let mut case = Case::new();
         breaks(&mut case, 2);
-        assert_eq!(case.chosen(), id(3), "{words}");
-        assert!(case.why(2).contains(words), "{words}: {}", case.why(2));
+        assert_eq!(case.chosen(), id(3), "{expected}");
+        assert!(case.why(2).contains(expected), "{expected}: {}", case.why(2));
         breaks(&mut case, 3);
         breaks(&mut case, 4);
         let refused = case.decide().unwrap_err();
-        assert!(matches!(refused, Refusal::NoSafeCandidate { .. }), "{words}: {refused}");
-        assert!((2..=4).all(|n| case.why(n).contains(words)), "{words}: {refused}");
+        assert!(matches!(refused, Refusal::NoSafeCandidate { .. }), "{expected}: {refused}");
+        assert!((2..=4).all(|n| case.why(n).contains(expected)), "{expected}: {refused}");
     }
 }
 
@@ -191,7 +198,7 @@ fn the_old_primary_is_never_its_own_successor() {
     assert!(decision.considered.iter().all(|c| c.server != id(1)));
 }
 
-/// Each later line is only a tie-break of the one before.
+/// Each step adds a criterion that outranks the previous ones.
 #[test]
 fn completeness_comes_first_then_version_then_rule_then_datacenter_then_what_is_left_to_apply() {
     let mut case = Case::new();
@@ -204,26 +211,27 @@ fn completeness_comes_first_then_version_then_rule_then_datacenter_then_what_is_
     assert_eq!(case.chosen(), id(2), "the old primary's datacenter");
     case.rule(4, PromotionRule::Prefer);
     assert_eq!(case.chosen(), id(4), "a promotion rule");
-    assert_eq!(case.why(2), "its promotion rule is neutral, the chosen one's prefer");
+    assert_eq!(case.why(2), "its promotion rule is neutral, and the chosen server's is prefer");
     for n in [2, 3] {
         case.facts(n).version = "9.6.0".parse().unwrap();
     }
     case.facts(4).version = "9.7.1".parse().unwrap();
-    assert_eq!(case.chosen(), id(2), "one that the others can follow");
+    assert_eq!(case.chosen(), id(2), "a version from which the others can replicate");
     assert_eq!(
         case.why(4),
-        "its version 9.7.1 is newer than that of db2:3306 (9.6.0), which may not be able to follow it"
+        "its version 9.7.1 is newer than that of db2:3306 (9.6.0), which may not be able to \
+         replicate from it"
     );
     case.holds(2, 9);
     case.holds(3, 9);
-    assert_eq!(case.chosen(), id(4), "whoever received most");
+    assert_eq!(case.chosen(), id(4), "the most received transactions");
     assert_eq!(case.why(2), format!("it lacks {PRIMARY}:10"));
-    assert!(case.why(4).contains("everything that was received"), "{}", case.why(4));
+    assert!(case.why(4).contains("everything that the replicas received"), "{}", case.why(4));
     assert!(case.why(4).contains("newer than that of db2:3306 (9.6.0)"), "{}", case.why(4));
 }
 
 #[test]
-fn patch_releases_of_one_series_follow_each_other() {
+fn patch_versions_do_not_affect_the_ranking() {
     let mut case = Case::new();
     case.rule(2, PromotionRule::Prefer);
     case.facts(2).version = "8.4.9".parse().unwrap();
@@ -233,7 +241,7 @@ fn patch_releases_of_one_series_follow_each_other() {
 }
 
 #[test]
-fn the_rules_stand_in_their_order() {
+fn promotion_rules_rank_from_must_to_prefer_not() {
     use PromotionRule::{Must, Neutral, Prefer, PreferNot};
     for (better, worse) in [(Must, Prefer), (Prefer, Neutral), (Neutral, PreferNot)] {
         let mut case = Case::new();
@@ -263,26 +271,26 @@ fn errant_transactions_pass_a_server_over_and_are_not_called_lost() {
     case.facts(3).executed = set(&format!("{PRIMARY}:1-10,{THIRD}:1-2"));
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(2));
-    assert_eq!(case.why(3), format!("it holds errant transactions: {THIRD}:1-2"));
+    assert_eq!(case.why(3), format!("it has errant transactions: {THIRD}:1-2"));
     assert!(decision.lost.is_empty(), "{}", decision.lost);
 }
 
-/// Monitoring agents flush on each replica: then that is no reason to promote nobody.
+/// Monitoring agents run `FLUSH` on every replica, which must not prevent a failover.
 #[test]
-fn where_all_hold_some_of_their_own_the_best_is_promoted_and_they_are_named() {
+fn if_all_replicas_are_errant_the_best_is_promoted_with_a_warning() {
     let mut case = Case::new();
     (2..=4).for_each(|n| case.flushed(n, n));
     case.rule(3, PromotionRule::Prefer);
     assert_eq!(case.chosen(), id(3));
-    assert!(case.why(3).ends_with(&format!("as a last resort: it holds errant transactions: {THIRD}:1-3")));
+    assert!(case.why(3).ends_with(&format!("as a last resort: it has errant transactions: {THIRD}:1-3")));
     let decision = case.decide().unwrap();
     assert!(decision.lost.is_empty() && decision.siblings.len() == 2, "{decision:?}");
     case.semi_sync(1, &[2, 3, 4]);
-    assert_eq!(case.chosen(), id(3), "what is its own was never acknowledged by others");
+    assert_eq!(case.chosen(), id(3), "errant transactions were never acknowledged");
 }
 
 #[test]
-fn a_server_in_downtime_is_promoted_only_where_nobody_else_is_left() {
+fn a_server_in_downtime_is_a_last_resort() {
     for kind in [Kind::Failover, Kind::Forced, Kind::Switchover] {
         let mut case = Case::of(kind);
         case.downtime(2);
@@ -290,7 +298,7 @@ fn a_server_in_downtime_is_promoted_only_where_nobody_else_is_left() {
         assert_eq!(case.chosen(), id(3), "{kind:?}");
         assert_eq!(case.why(2), "it is in downtime (by anna: new disks)");
         case.recovery.to = Some(id(2));
-        assert!(case.decide().is_err(), "{kind:?}: a wish does not end a downtime");
+        assert!(case.decide().is_err(), "{kind:?}: naming a server does not override its downtime");
         case.recovery.to = None;
         if kind == Kind::Switchover {
             continue;
@@ -299,13 +307,13 @@ fn a_server_in_downtime_is_promoted_only_where_nobody_else_is_left() {
         assert_eq!(case.chosen(), id(2), "{kind:?}");
         assert!(case.why(2).contains("as a last resort: it is in downtime"), "{}", case.why(2));
         case.flushed(2, 1);
-        assert_eq!(case.chosen(), id(3), "the least is against it");
+        assert_eq!(case.chosen(), id(3), "it has the fewest drawbacks");
     }
 }
 
-/// A backup's lock stopped a failover for good, though another was free and equal.
+/// A backup's lock on one replica must not block a failover while an equally complete replica is available.
 #[test]
-fn a_server_on_which_writes_would_wait_is_promoted_only_where_nobody_else_is_left() {
+fn a_server_blocked_by_a_lock_is_a_last_resort() {
     let why = "writes would wait there for a lock";
     for kind in [Kind::Failover, Kind::Switchover] {
         let mut case = Case::of(kind);
@@ -315,7 +323,8 @@ fn a_server_on_which_writes_would_wait_is_promoted_only_where_nobody_else_is_lef
         assert!(case.why(2).ends_with(why), "{}", case.why(2));
         (3..=4).for_each(|n| drop(case.sets.held_off.insert(id(n), why.into())));
         match kind {
-            // It is waited for; a switchover is refused while writes go on.
+            // A failover waits for the lock. A switchover is refused, and the old primary keeps taking
+            // writes.
             Kind::Failover => assert_eq!(case.chosen(), id(2)),
             _ => assert!(case.decide().is_err()),
         }
@@ -323,25 +332,26 @@ fn a_server_on_which_writes_would_wait_is_promoted_only_where_nobody_else_is_lef
         case.downtime(4);
         match kind {
             Kind::Failover => {
-                assert_eq!(case.chosen(), id(4), "in downtime it takes writes, under a lock it does not")
+                assert_eq!(case.chosen(), id(4), "a server in downtime can take writes, a locked one cannot")
             }
-            _ => assert!(case.decide().is_err(), "the present primary will do"),
+            _ => assert!(case.decide().is_err(), "the current primary is kept"),
         }
     }
 }
 
-/// Nobody would see it: its replicas go on without errors and lack what was written in those databases.
+/// The damage would go unnoticed: its replicas would report no error, and lack all writes to the filtered
+/// databases.
 #[test]
-fn a_server_that_logs_less_than_the_old_primary_is_promoted_only_where_nobody_else_is_left() {
+fn a_server_with_additional_binlog_filters_is_a_last_resort() {
     let leaves_out = |case: &mut Case, n, what: &str| drop(case.sets.unlogged.insert(id(n), what.into()));
     for kind in [Kind::Failover, Kind::Switchover] {
         let mut case = Case::of(kind);
         case.rule(2, PromotionRule::Must);
         leaves_out(&mut case, 2, "binlog_do_db=shop");
         assert_eq!(case.chosen(), id(3), "{kind:?}");
-        assert!(case.why(2).contains("leaves databases out (binlog_do_db=shop)"), "{}", case.why(2));
+        assert!(case.why(2).contains("exclude databases (binlog_do_db=shop)"), "{}", case.why(2));
         (3..=4).for_each(|n| leaves_out(&mut case, n, "binlog_do_db=shop"));
-        assert_eq!(case.chosen(), id(2), "{kind:?}: somebody has to");
+        assert_eq!(case.chosen(), id(2), "{kind:?}: there is no better candidate");
         assert!(case.why(2).contains("as a last resort"), "{}", case.why(2));
     }
     let mut case = Case::new();
@@ -350,9 +360,9 @@ fn a_server_that_logs_less_than_the_old_primary_is_promoted_only_where_nobody_el
     assert_eq!(case.chosen(), id(2), "it logs what the old primary logged");
 }
 
-/// Under semi-sync to pass it over would mean to promote nobody, else to lose what it alone received.
+/// Excluding it would lose the transactions that only it received or, under semi-sync, prevent the failover.
 #[test]
-fn a_server_in_downtime_that_alone_holds_something_is_needed() {
+fn a_server_in_downtime_is_promoted_if_it_is_the_most_up_to_date() {
     let mut case = Case::new();
     case.downtime(3);
     case.holds(3, 12);
@@ -362,24 +372,24 @@ fn a_server_in_downtime_that_alone_holds_something_is_needed() {
     assert_eq!(case.chosen(), id(3));
 }
 
-/// What the candidate has purged nobody sends to those that would follow it.
+/// A candidate cannot send its future replicas the transactions that it has purged.
 #[test]
-fn who_can_be_followed_by_more_comes_first() {
+fn the_candidate_that_strands_fewer_replicas_is_preferred() {
     let mut case = Case::new();
     case.holds(4, 6);
     case.rule(2, PromotionRule::Prefer);
     case.facts(2).purged = Some(set(&format!("{PRIMARY}:1-8")));
     case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-5")));
     assert_eq!(case.chosen(), id(3));
-    assert_eq!(case.why(2), "it has purged binlogs that db4:3306 would need to follow it");
+    assert_eq!(case.why(2), "it has purged binlogs that db4:3306 would need to replicate from it");
     case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-7")));
-    assert_eq!(case.chosen(), id(2), "the same is against both");
+    assert_eq!(case.chosen(), id(2), "both have the same drawback");
     assert!(case.why(2).contains("it has purged binlogs that db4:3306"), "{}", case.why(2));
 }
 
-/// What db3 wrote while it was primary before, and the others have, is no error of its.
+/// Transactions that db3 wrote as an earlier primary, and that the others have too, are not errant.
 #[test]
-fn what_others_hold_as_well_is_not_errant() {
+fn own_transactions_that_other_servers_have_are_not_errant() {
     let mut case = Case::new();
     case.rule(3, PromotionRule::Prefer);
     for n in 2..=4 {
@@ -389,7 +399,7 @@ fn what_others_hold_as_well_is_not_errant() {
 }
 
 #[test]
-fn what_the_old_primary_had_and_nobody_received_is_named_as_lost() {
+fn transactions_that_no_replica_received_are_reported_as_lost() {
     let mut case = Case::new();
     case.sets.old_primary = Some(set(&format!("{PRIMARY}:1-12")));
     let decision = case.decide().unwrap();
@@ -398,12 +408,12 @@ fn what_the_old_primary_had_and_nobody_received_is_named_as_lost() {
     case.state.policy.allow_known_loss = false;
     assert_eq!(case.decide().unwrap_err().reason(), "POSSIBLE_DATA_LOSS");
     case.recovery.waived = vec![Waiver::Loss];
-    assert_eq!(case.chosen(), id(2), "a person accepted it by name");
+    assert_eq!(case.chosen(), id(2), "the operator waived the loss");
 }
 
-/// An incomplete server that alone may be promoted: the rest of what was received is lost, and named.
+/// If only an incomplete server may be promoted, the transactions that it lacks are reported as lost.
 #[test]
-fn what_only_a_passed_over_server_holds_is_lost_too() {
+fn transactions_only_on_an_excluded_server_are_reported_as_lost() {
     let mut case = Case::new();
     case.holds(3, 12);
     case.rule(3, PromotionRule::MustNot);
@@ -422,25 +432,25 @@ fn a_switchover_waits_for_all_that_the_fenced_primary_holds() {
 }
 
 #[test]
-fn a_wish_is_granted_or_refused_by_name() {
+fn a_requested_candidate_is_promoted_or_refused_but_never_replaced() {
     let mut case = Case::of(Kind::Forced);
     case.recovery.to = Some(id(4));
     assert_eq!(case.chosen(), id(4));
     case.holds(3, 11);
     assert!(case.decide().is_err(), "never silently replaced");
-    assert_eq!(case.why(4), "it was asked for, but another server holds transactions that it lacks");
+    assert_eq!(case.why(4), "it was requested, but another server has transactions that it lacks");
 }
 
 #[test]
-fn one_that_was_passed_over_is_not_chosen_again() {
+fn an_abandoned_candidate_is_not_chosen_again() {
     let mut case = Case::new();
     let why = "it did not apply in time".to_owned();
     case.recovery.passed_over = vec![PassedOver { server: id(2), why }];
     assert_eq!(case.chosen(), id(3));
-    assert_eq!(case.why(2), "it was chosen and passed over: it did not apply in time");
+    assert_eq!(case.why(2), "it was chosen earlier and then abandoned: it did not apply in time");
 }
 
-/// A commit waited for k of n ackers: with k of them out of reach a write may be on those alone.
+/// A commit waited for k of n ackers. If k of them are unreachable, a write may exist only on those.
 #[test]
 fn semi_sync_demands_all_ackers_but_k_minus_one() {
     for (acks, unreached, safe) in [(1, 0, true), (1, 1, false), (2, 1, true), (2, 2, false)] {
@@ -468,29 +478,30 @@ fn an_acker_whose_set_shrank_counts_as_unreached() {
     assert_eq!(case.decide().unwrap_err().reason(), "POSSIBLE_DATA_LOSS");
 }
 
-/// Found by the simulation (seed 2106587): another server had answered at its address; it stood there again and acknowledged
-/// what the others had not received, and the record still called it changed.
+/// Regression test for simulation seed 2106587. Another server had run at the acker's address. The acker came
+/// back and acknowledged writes that the others had not received, while the record still marked it as
+/// changed.
 #[test]
-fn what_an_acker_holds_alone_is_not_lost_where_the_record_does_not_count_it() {
+fn failover_is_refused_if_only_a_changed_acker_has_some_transactions() {
     let mut case = Case::new();
     case.semi_sync(1, &[2, 3, 4]);
     case.member(3).state = MemberState::Changed { what: "bound to a, now b".into() };
-    assert!(case.decide().is_ok(), "it holds nothing that the others do not");
+    assert!(case.decide().is_ok(), "it has no transactions that the others lack");
     case.holds(3, 12);
     let refusal = case.decide().unwrap_err().to_string();
-    assert!(refusal.contains("db3:3306: it alone holds"), "{refusal}");
+    assert!(refusal.contains("db3:3306: only it has"), "{refusal}");
     case.recovery.waived = vec![Waiver::Loss];
-    assert!(case.decide().is_ok(), "a person accepts that");
+    assert!(case.decide().is_ok(), "the operator waived the loss");
 }
 
 #[test]
-fn an_acker_that_was_started_anew_counts_as_unreached_until_it_was_seen_caught_up() {
+fn a_restarted_acker_counts_as_unreachable_until_it_was_seen_caught_up() {
     let mut case = Case::new();
     case.semi_sync(1, &[2, 3]);
     case.facts(3).started_at_s = Some(5_000);
     let refusal = case.decide().unwrap_err();
     assert_eq!(refusal.reason(), "POSSIBLE_DATA_LOSS");
-    assert!(refusal.to_string().contains("db3:3306: no node saw it hold all"), "{refusal}");
+    assert!(refusal.to_string().contains("db3:3306: it has not been seen caught up"), "{refusal}");
     case.recovery.semi_sync = None;
     assert_eq!(case.chosen(), id(2), "without semi-sync nothing was promised");
     case.semi_sync(1, &[2, 3]);
@@ -509,7 +520,7 @@ fn under_semi_sync_only_a_complete_server_is_promoted() {
 }
 
 #[test]
-fn with_too_few_ackers_left_policy_says_whether_it_goes_on_without() {
+fn policy_decides_whether_to_promote_with_too_few_ackers() {
     let mut case = Case::new();
     case.semi_sync(2, &[2, 3]);
     case.state.policy.on_too_few_ackers = TooFewAckers::Refuse;
@@ -517,7 +528,7 @@ fn with_too_few_ackers_left_policy_says_whether_it_goes_on_without() {
     case.state.policy.on_too_few_ackers = TooFewAckers::PromoteUnprotected;
     let decision = case.decide().unwrap();
     assert_eq!((decision.semi_sync_acks, decision.ackers.len()), (None, 0));
-    assert!(decision.unprotected.unwrap().contains("1 ackers are left for db2:3306"));
+    assert!(decision.unprotected.unwrap().contains("1 semi-sync replicas are left for db2:3306"));
 }
 
 #[test]
@@ -533,7 +544,7 @@ fn a_switchover_to_the_only_acker_enables_semi_sync_on_another_replica() {
 }
 
 #[test]
-fn the_others_are_re_pointed_but_for_those_out_of_service() {
+fn only_replicas_in_service_are_repointed() {
     let mut case = Case::new();
     case.member(4).state = MemberState::Quarantined { errant: "x:1".into(), why: "returned".into() };
     let decision = case.decide().unwrap();
@@ -541,19 +552,19 @@ fn the_others_are_re_pointed_but_for_those_out_of_service() {
     assert_eq!(siblings, [&id(3)]);
 }
 
-/// Under writes no replica holds everything at any moment; a switchover waits for equality all the same.
+/// Under write load no replica is ever fully caught up, but a switchover waits for its candidate anyway.
 #[test]
 fn a_switchover_goes_by_the_rules_unless_the_preferred_lags() {
     let mut case = Case::of(Kind::Switchover);
     case.rule(4, PromotionRule::Prefer);
     case.holds(4, 8);
     assert_eq!(case.chosen(), id(4));
-    assert_eq!(case.why(2), "its promotion rule is neutral, the chosen one's prefer");
+    assert_eq!(case.why(2), "its promotion rule is neutral, and the chosen server's is prefer");
     case.channel(4).lag_s = Some(60);
     assert_eq!(case.chosen(), id(2));
     assert_eq!(case.why(4), "it lags by 60 s");
     case.sets.lags = [(id(4), 0), (id(2), 9)].into();
-    assert_eq!(case.chosen(), id(4), "measured by a heartbeat it is none");
+    assert_eq!(case.chosen(), id(4), "the heartbeat shows no lag");
     case.recovery.to = Some(id(4));
-    assert_eq!(case.chosen(), id(4), "a wish is a wish");
+    assert_eq!(case.chosen(), id(4), "a requested candidate is chosen");
 }

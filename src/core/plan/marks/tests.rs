@@ -1,4 +1,4 @@
-//! When what an acker holds counts.
+//! Tests when an acker's transactions can be trusted.
 
 use super::*;
 use crate::{
@@ -31,23 +31,23 @@ fn an_acker_counts_that_was_seen_caught_up_since_its_present_start() {
     assert_eq!(
         doubt(Some(&mark(9, &[500, 1_001])), &now, &nothing()),
         None,
-        "dates of a start jitter by a second"
+        "start times jitter by a second"
     );
-    for (earlier, words) in [
+    for (earlier, expected) in [
         (None, "since it was started"),
         (Some(mark(10, &[])), "since it was started"),
         (Some(mark(10, &[500])), "since it was started"),
-        (Some(mark(12, &[1_000])), "it held 00000000-0000-0000-0000-000000000001:11-12 before"),
+        (Some(mark(12, &[1_000])), "had before (00000000-0000-0000-0000-000000000001:11-12)"),
     ] {
         let why = doubt(earlier.as_ref(), &now, &nothing()).unwrap();
-        assert!(why.contains(words), "{earlier:?}: {why}");
+        assert!(why.contains(expected), "{earlier:?}: {why}");
     }
     let undated = holds(10, None);
     assert!(doubt(Some(&mark(10, &[1_000])), &undated, &nothing()).is_some());
 }
 
 #[test]
-fn what_any_voter_saw_counts() {
+fn merging_keeps_the_observations_of_every_voter() {
     let server = ServerId("s2".into());
     let mut marks = Marks::new();
     raise(&mut marks, Marks::from([(server.clone(), mark(10, &[]))]));
@@ -56,7 +56,7 @@ fn what_any_voter_saw_counts() {
 }
 
 #[test]
-fn an_old_primary_that_lost_its_own_is_not_opened_again() {
+fn an_old_primary_that_lost_its_own_transactions_stays_read_only() {
     let identity = samples::facts(Flavor::MySql, 1).identity;
     let now = |to, read_only| ServerFacts {
         read_only,
@@ -64,29 +64,31 @@ fn an_old_primary_that_lost_its_own_is_not_opened_again() {
         identity: identity.clone(),
         ..holds(to, Some(1_000))
     };
-    let why = unfit_to_open(&now(9, true), &upto(10)).expect("it would give number 10 away twice");
+    let why = unfit_to_open(&now(9, true), &upto(10)).expect("it would reuse GTID 10");
     assert!(why.contains("missing: 00000000-0000-0000-0000-000000000001:10"), "{why}");
     assert_eq!(unfit_to_open(&now(10, true), &upto(10)), None);
     assert_eq!(unfit_to_open(&now(11, true), &upto(10)), None);
-    assert_eq!(unfit_to_open(&now(9, false), &upto(10)), None, "a person opened it");
+    assert_eq!(unfit_to_open(&now(9, false), &upto(10)), None, "an operator made it writable");
 }
 
-/// MariaDB: whoever knows nothing of its own of a domain (a backup without binlogs) says nothing about it.
+/// A MariaDB server that has no record of a domain (restored from a backup without binlogs) is not assumed to
+/// have lost transactions in it.
 #[test]
-fn of_a_domain_that_it_knows_nothing_of_nothing_is_missing() {
+fn an_unknown_mariadb_domain_does_not_count_as_lost() {
     let of = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
     let now = ServerFacts { read_only: true, executed: of("0-1-5"), ..samples::facts(Flavor::MariaDb, 1) };
     assert_eq!(unfit_to_open(&now, &of("0-1-5,7-1-9")), None);
     assert!(unfit_to_open(&now, &of("0-1-6,7-1-9")).is_some());
 }
 
-/// Found by the simulation (seed 9065165): a primary lost all that it had written since it was promoted, 0.3 s before. What it holds
-/// of others shows that it has not come so far.
+/// Regression test for simulation seed 9065165. A primary lost everything that it had written since its
+/// promotion 0.3 s earlier. The sequence numbers of other servers' transactions show that it is behind.
 #[test]
-fn who_lost_all_of_its_own_is_not_opened_again() {
+fn a_primary_that_lost_all_its_own_transactions_stays_read_only() {
     let of = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
     let now = ServerFacts { read_only: true, executed: of("0-2-65"), ..samples::facts(Flavor::MariaDb, 1) };
-    let why = unfit_to_open(&now, &of("0-2-65,0-1-71")).expect("it would give 66 to 71 away twice");
+    let why =
+        unfit_to_open(&now, &of("it would reuse GTIDs 66 to 71")).expect("it would give 66 to 71 away twice");
     assert!(why.contains("missing: 0-1-71"), "{why}");
-    assert_eq!(unfit_to_open(&now, &of("0-2-65,0-1-60")), None, "begun anew behind it");
+    assert_eq!(unfit_to_open(&now, &of("restored to a later position")), None, "begun anew behind it");
 }

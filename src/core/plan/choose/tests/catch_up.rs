@@ -1,4 +1,5 @@
-//! A candidate fetches what a server holds that should not be promoted; and what becomes of servers that cannot pass it on.
+//! Tests that a candidate fetches missing transactions from a server that should not be promoted, and what
+//! happens to a server that cannot send them.
 
 use super::*;
 
@@ -81,7 +82,7 @@ fn a_delay_that_a_cancelled_attempt_left_suspended_is_restored() {
 fn a_server_that_cannot_pass_its_transactions_on_is_taken_out_of_service() {
     type Obstacle = fn(&mut Case);
     let obstacles: [(&str, Obstacle); 4] = [
-        ("does not log", |case| case.facts(3).log_replica_updates = false),
+        ("does not write replicated transactions", |case| case.facts(3).log_replica_updates = false),
         ("filters", |case| case.channel(3).filtered = true),
         ("has purged", |case| case.facts(3).purged = Some(of_primary("1-11"))),
         ("error 1062", |case| {
@@ -90,15 +91,15 @@ fn a_server_that_cannot_pass_its_transactions_on_is_taken_out_of_service() {
                 (false, Some((1062, "x".into())));
         }),
     ];
-    for (words, obstacle) in obstacles {
+    for (expected, obstacle) in obstacles {
         let mut case = db3_ahead();
         case.rule(3, PromotionRule::MustNot);
         obstacle(&mut case);
         let decision = case.decide().unwrap();
-        assert_eq!((decision.lost, decision.special.ahead), (of_primary("11-12"), vec![id(3)]), "{words}");
-        assert!(case.why(2).contains(words) && case.why(3).contains("out of service"), "{}", case.why(2));
+        assert_eq!((decision.lost, decision.special.ahead), (of_primary("11-12"), vec![id(3)]), "{expected}");
+        assert!(case.why(2).contains(expected) && case.why(3).contains("out of service"), "{}", case.why(2));
         case.semi_sync(1, &[2, 3, 4]);
-        assert!(case.decide().unwrap_err().to_string().contains(words), "{words}");
+        assert!(case.decide().unwrap_err().to_string().contains(expected), "{expected}");
     }
 }
 
@@ -129,7 +130,7 @@ fn replicas_skip_what_the_candidate_wrote_itself_and_has_purged() {
     assert_eq!(decision.candidate.server, id(3));
     assert_eq!(decision.special.purged_errant, Some(set(&format!("{THIRD}:1-2"))));
     assert!(!case.why(3).contains("would need"), "{}", case.why(3));
-    // It wrote them as an earlier primary: they are data.
+    // If db3 wrote them as an earlier primary, they are the cluster's data.
     case.sets.old_primary = Some(set(&format!("{PRIMARY}:1-10,{THIRD}:1-3")));
     assert_eq!(case.decide().unwrap().special.purged_errant, None);
 }

@@ -1,8 +1,8 @@
-//! The choice on MariaDB, whose GTID sets name only the last transaction of each server.
+//! Tests the candidate choice on MariaDB, whose GTID sets contain only the last transaction of each server.
 
 use super::*;
 
-/// MariaDB's sets name the last transaction of each server only: how far one is behind counts, not in how many places.
+/// The ranking uses the distance between sequence numbers, not the number of differing GTIDs.
 #[test]
 fn of_two_incomplete_mariadb_servers_the_one_that_lacks_less_is_chosen() {
     let held = [(2, "0-1-100"), (3, "0-1-499"), (4, "0-1-500")];
@@ -10,29 +10,34 @@ fn of_two_incomplete_mariadb_servers_the_one_that_lacks_less_is_chosen() {
     case.sets.old_primary = None;
     case.rule(2, PromotionRule::Prefer);
     case.rule(4, PromotionRule::MustNot);
-    assert_eq!(case.chosen(), id(3), "whatever the rules say");
+    assert_eq!(case.chosen(), id(3), "completeness outranks promotion rules");
     assert_eq!(case.decide().unwrap().lost.to_string(), "0-1-500");
 }
 
-/// Found by the simulation (seed 4001501): of what a MariaDB replica received only the place is known; one that stood behind a
-/// switchover, and had not applied up to it, seemed to lack what the primary before had written, and the other was promoted without
-/// the last row.
+/// Regression test for simulation seed 4001501. MariaDB reports only the position of the relay log. A replica
+/// that had received past an earlier switchover, but not applied up to it, seemed to lack the previous
+/// primary's writes, so another replica was promoted without the last row.
 #[test]
-fn what_a_mariadb_replica_has_passed_it_does_not_lack() {
+fn a_mariadb_replica_has_everything_before_its_received_position() {
     let mut case =
         Case::mariadb([(2, "0-2-114", "0-2-114"), (3, "0-2-113", "0-1-121"), (4, "0-2-113", "0-2-113")]);
     case.sets.old_primary = Some(maria("0-1-121,0-2-114"));
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(3));
     assert!(decision.lost.is_empty(), "{}", decision.lost);
-    assert_eq!(decision.must_hold.to_string(), "0-1-121,0-2-113", "what its own facts can show");
-    // Seed 9204433: it was seen at that place, and was called shrunk, as an acker too.
+    assert_eq!(
+        decision.must_hold.to_string(),
+        "only what its own facts can confirm",
+        "what its own facts can show"
+    );
+    // Seed 9204433: a watermark at the implied position must not make the acker look as if it had lost
+    // transactions.
     case.sets.marks.get_mut(&id(3)).unwrap().held = maria("0-2-114");
     case.semi_sync(1, &[3]);
     assert_eq!(case.chosen(), id(3));
     case.recovery.semi_sync = None;
     case.sets.marks = samples::caught_up(2..=4);
-    // Its own, which it lost: no source sends it that.
+    // The replica has lost its own transactions, which a source never sends back.
     let mut own = case.sets.clone();
     own.old_primary = Some(maria("0-1-121,0-2-114,0-3-100"));
     let decision = decide(&case.state, &case.recovery, &own).unwrap();
@@ -40,23 +45,28 @@ fn what_a_mariadb_replica_has_passed_it_does_not_lack() {
     let channel = case.channel(3);
     (channel.source, channel.source_server_id) = (Address::new("db9", 3306), Some(9));
     let lost = case.decide().unwrap().lost;
-    assert_eq!(lost.to_string(), "0-2-114", "of another source's history nothing is known");
+    assert_eq!(
+        lost.to_string(),
+        "another source's history is unknown",
+        "of another source's history nothing is known"
+    );
 }
 
-/// One that follows the old primary from a history of its own (its receiver stopped with 1236) received nothing of what the old
-/// primary wrote, though its own place has a higher number; nor did one that stands where it has applied everything.
+/// A replica with a diverged history (its receiver stopped with error 1236) has received none of the old
+/// primary's writes, even though its position has a higher number. A fully applied position implies nothing
+/// either.
 #[test]
-fn a_mariadb_place_that_the_old_primary_never_had_passes_nothing() {
+fn a_mariadb_position_outside_the_old_primarys_history_implies_nothing() {
     let mut case =
         Case::mariadb([(2, "0-2-114", "0-2-118"), (3, "0-2-114", "0-1-117"), (4, "0-2-100", "0-2-100")]);
     case.sets.old_primary = Some(maria("0-1-117,0-2-114"));
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(3), "it alone has 0-1-117");
-    // A server that logs what it applies, and has applied all that it received, names what it has; one that does not log it names
-    // the newest only, and counts as an acker.
+    // A server that logs replicated transactions and has applied its relay log reports everything that it
+    // has. A server that does not log them reports only the newest, so it still counts as an acker.
     case.sets.old_primary = Some(maria("0-1-50,0-2-100"));
     case.sets.marks.get_mut(&id(4)).unwrap().held = maria("0-1-50,0-2-90");
-    assert_eq!(case.why(4), "it held 0-1-50 before and does not now");
+    assert_eq!(case.why(4), "it has lost transactions that it had before (0-1-50)");
     case.semi_sync(1, &[4]);
     assert!(matches!(case.decide(), Err(Refusal::PossibleDataLoss { .. })));
     case.facts(4).log_replica_updates = false;

@@ -1,8 +1,8 @@
-//! Replicas of replicas as candidates.
+//! Tests second-tier replicas as candidates.
 
 use super::*;
 
-/// `db3` and `db4` replicate from `db2`, and were read all the same.
+/// Returns a case in which `db3` and `db4` replicate from `db2`, and the recovery has read all three.
 fn behind_db2() -> Case {
     let mut case = Case::new();
     for n in [3, 4] {
@@ -17,23 +17,23 @@ fn behind_db2() -> Case {
 }
 
 #[test]
-fn the_second_tier_stands_in_only_for_a_source_that_is_gone_and_passed_everything_on() {
+fn a_second_tier_replica_is_a_candidate_only_if_its_source_is_dead_and_was_complete() {
     let mut case = behind_db2();
     assert_eq!(case.chosen(), id(2));
-    assert_eq!(case.why(3), "its source db2:3306 answers");
+    assert_eq!(case.why(3), "it is a second-tier replica, and its source db2:3306 is reachable");
 
     case.sets.facts.remove(&id(2));
     case.holds(4, 11);
     assert_eq!(case.chosen(), id(4));
-    assert!(case.why(4).contains("its source db2:3306 is gone, too"), "{}", case.why(4));
+    assert!(case.why(4).contains("its source db2:3306 is unreachable too"), "{}", case.why(4));
 
     case.sets.passing_all.clear();
     assert!(case.decide().is_err());
-    assert!(case.why(4).contains("was not seen to pass everything on"), "{}", case.why(4));
+    assert!(case.why(4).contains("is not known to have passed on every transaction"), "{}", case.why(4));
 }
 
 #[test]
-fn the_second_tier_does_not_vouch_for_an_acker_that_is_gone() {
+fn second_tier_replicas_do_not_replace_an_unreachable_acker() {
     let mut case = behind_db2();
     case.semi_sync(1, &[2]);
     case.sets.facts.remove(&id(2));
@@ -41,7 +41,7 @@ fn the_second_tier_does_not_vouch_for_an_acker_that_is_gone() {
 }
 
 #[test]
-fn a_binlog_server_is_never_promoted_and_what_it_keeps_counts_for_those_it_feeds() {
+fn a_binlog_server_is_never_promoted_but_its_transactions_count_for_its_replicas() {
     let mut case = behind_db2();
     case.member(2).version += "-BinlogRouter";
     case.holds(2, 12);
