@@ -139,12 +139,31 @@ impl Stage {
             ],
         };
         let used = std::mem::replace(&mut self.used, 0);
-        join_all(self.servers.iter().take(used).map(|server| renew(server, statements))).await;
+        join_all(self.servers.iter_mut().take(used).map(|server| reset_or_restart(server, statements))).await;
     }
 }
 
-/// Ends all sessions and runs `statements`.
-async fn renew(server: &Server, statements: &[&str]) {
+/// Resets a server between scripts.
+///
+/// MySQL has been seen to drop the connection while semi-sync was switched off right after its dump threads were
+/// killed. The reset is not what the scripts compare, so such a server is restarted once and its log is shown.
+async fn reset_or_restart(server: &mut Server, statements: &[&str]) {
+    let mut result = reset(server, statements).await;
+    if let Err((statement, error @ Error::Io(_))) = &result {
+        eprintln!(
+            "restarting server {} after `{statement}` failed: {error}\n{}",
+            server.number,
+            server.log()
+        );
+        server.kill();
+        server.boot().await;
+        result = reset(server, statements).await;
+    }
+    result.unwrap_or_else(|(statement, error)| panic!("{statement}: {error}\n{}", server.log()));
+}
+
+/// Kills all sessions and runs `statements`. Returns the statement that failed, if any.
+async fn reset<'a>(server: &Server, statements: &[&'a str]) -> Result<(), (&'a str, Error)> {
     let began = Instant::now();
     let mut root = loop {
         match server.try_root().await {
@@ -156,16 +175,15 @@ async fn renew(server: &Server, statements: &[&str]) {
     };
     let others = "SELECT id FROM information_schema.processlist WHERE user IN ('app','admin','quorate','repl') \
                   AND id<>CONNECTION_ID()";
-    let ids: Vec<u64> = root.query(others).await.expect("the process list");
+    let ids: Vec<u64> = root.query(others).await.map_err(|error| (others, error))?;
     for id in ids {
         // It may have gone by itself.
         let _ = root.query_drop(format!("KILL CONNECTION {id}")).await;
     }
     for statement in statements {
-        root.query_drop(server.install.words(statement))
-            .await
-            .unwrap_or_else(|error| panic!("{statement}: {error}"));
+        root.query_drop(server.install.words(statement)).await.map_err(|error| (*statement, error))?;
     }
+    Ok(())
 }
 
 impl Play<'_> {
