@@ -203,16 +203,7 @@ pub fn duration_ms(text: &str) -> Result<u64, Failed> {
 
 /// `59s`, `59m`, `23h`, `6d`, `4w`; 0 is no time.
 fn milliseconds(text: &str) -> Option<u64> {
-    let each = match text.chars().last()? {
-        's' => 1_000,
-        'm' => 60_000,
-        'h' => 3_600_000,
-        'd' => 86_400_000,
-        'w' => 604_800_000,
-        _ => return None,
-    };
-    let number: u64 = text[..text.len() - 1].parse().ok()?;
-    number.checked_mul(each).filter(|ms| *ms > 0)
+    u64::try_from(crate::model::duration::parse(text).ok()?.as_millis()).ok()
 }
 
 #[cfg(test)]

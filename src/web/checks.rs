@@ -62,9 +62,10 @@ pub async fn replica(
 ) -> Result<Response, Refused> {
     let max_lag = match (pairs.len(), pairs.get("max_lag")) {
         (0, _) => None,
-        (1, Some(text)) => {
-            Some(duration(text).ok_or_else(|| Refused::invalid("`max_lag`: write 5s, or 2m"))?)
-        }
+        (1, Some(text)) => Some(
+            crate::model::duration::parse_seconds(text)
+                .map_err(|_| Refused::invalid("`max_lag` must be a duration such as 5s or 2m"))?,
+        ),
         _ => return Err(Refused::invalid("a replica is asked for by `max_lag` only")),
     };
     if let Some(refused) = inside.without_leader() {
@@ -161,16 +162,6 @@ fn is_replica(
         (None, Some(lag)) if max_lag.is_some_and(|most| lag > most) => no(format!("{lag} s behind")),
         (None, Some(lag)) => yes(format!("a replica, {lag} s behind")),
     }
-}
-
-/// Whole seconds, the unit in which servers say how far behind they are: `5s`, `5`, `2m`.
-fn duration(text: &str) -> Option<u64> {
-    let (number, each) = match (text.strip_suffix('s'), text.strip_suffix('m')) {
-        (Some(number), _) => (number, 1),
-        (_, Some(number)) => (number, 60),
-        _ => (text, 1),
-    };
-    number.parse::<u64>().ok()?.checked_mul(each)
 }
 
 /// What this node saw of a server.

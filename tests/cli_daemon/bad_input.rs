@@ -96,7 +96,7 @@ fn wrong_words_and_units_change_nothing() {
     let before = group.json(1, &["policy", "get"]);
     for (words, code, says) in [
         (&["policy", "set", "silense_ms=1200"][..], 1, "did you mean silence_ms?"),
-        (&["policy", "set", "silence_ms=5parsecs"], 2, "`parsecs` is no unit of time"),
+        (&["policy", "set", "silence_ms=5parsecs"], 2, "`5parsecs` has an unsupported unit"),
         (&["policy", "set", "silence_ms=1"], 1, "it must be at least 500"),
         (&["policy", "set", "lag_s=ten"], 2, "`lag_s`"),
         (&["downtime", "db1:3306", "--for", "2fortnights", "--why", "x"], 2, "2fortnights"),
