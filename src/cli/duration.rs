@@ -1,26 +1,26 @@
-//! Times as people type them: `250ms`, `30s`, `5m`, `2h`, `1d`. A number without a unit is refused.
+//! Durations on the command line, such as `250ms`, `30s`, `5m`, `2h` or `1d`. The unit is required.
 
 use std::time::Duration;
 
-/// A time that was typed.
+/// A duration given on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span(pub Duration);
 
 impl Span {
-    /// In whole milliseconds.
+    /// Returns the duration in whole milliseconds.
     pub fn ms(self) -> u64 {
         u64::try_from(self.0.as_millis()).unwrap_or(u64::MAX)
     }
 }
 
-/// Reads a time, or `0`, `0s`, `0h` for none.
+/// Parses a duration that may be zero.
 pub fn span_or_none(text: &str) -> Result<Span, String> {
     let is_none =
         text.strip_prefix('0').is_some_and(|unit| ["", "ms", "s", "m", "min", "h", "d"].contains(&unit));
     if is_none { Ok(Span(Duration::ZERO)) } else { span(text) }
 }
 
-/// Reads a time.
+/// Parses a positive duration.
 pub fn span(text: &str) -> Result<Span, String> {
     let digits = text.chars().take_while(char::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
@@ -42,7 +42,7 @@ pub fn span(text: &str) -> Result<Span, String> {
 
 const UNITS: &str = "write a whole number and ms, s, m, h or d, such as 90s or 2h";
 
-/// A time for people: the two largest units.
+/// Formats a duration with its two largest units.
 pub fn spoken(ms: u64) -> String {
     let (s, rest_ms) = (ms / 1_000, ms % 1_000);
     match s {

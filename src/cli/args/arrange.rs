@@ -46,7 +46,7 @@ pub enum ArrangeVerb {
         #[command(flatten)]
         way: Way,
     },
-    /// Let the primary replicate from one of its replicas, too (co-primaries). Only the primary takes writes.
+    /// Make a replica a read-only co-primary.
     Pair {
         /// Replica that the primary will also replicate from; only the primary stays writable.
         server: String,
