@@ -1,5 +1,7 @@
-//! The program under the name `orchestrator` or `orchestrator-client`, by a link: it takes their options and prints what they
-//! printed. What it asks is what `/api/...` of the HTTP port answers, over gRPC.
+//! The orchestrator-compatible client. When the binary is run through a link named `orchestrator` or
+//! `orchestrator-client`, it accepts their options and prints their output formats. Each command is
+//! translated to an endpoint of the compatible `/api/...`, which is evaluated in this process with gRPC calls
+//! to the nodes.
 
 mod commands;
 mod nodes;
@@ -23,16 +25,16 @@ use crate::{
     orchestrator::{self, Answer, Asked, Failed},
 };
 
-/// Names under which the program speaks so.
+/// The program names that select this client.
 const NAMES: [&str; 2] = ["orchestrator", "orchestrator-client"];
 
-/// Whether the program was called by such a name.
+/// Returns whether the program was started under one of orchestrator's names.
 pub fn is_called(program: Option<&OsString>) -> bool {
     let name = program.map(Path::new).and_then(Path::file_name).and_then(|name| name.to_str());
     name.is_some_and(|name| NAMES.contains(&name))
 }
 
-/// Does what its arguments say.
+/// Runs the command that the arguments name.
 pub async fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let arguments = arguments.map(|argument| argument.to_string_lossy().into_owned());
     match answered(arguments.collect()).await {
@@ -55,7 +57,8 @@ async fn answered(arguments: Vec<String>) -> Result<(), CliError> {
     let command = commands::find(&options).map_err(CliError::usage)?;
     command.check(&options).map_err(CliError::usage)?;
     read_config(&mut options)?;
-    // Where the nodes are stands in the environment, as for `quorate` itself.
+    // Parse a dummy command line to read the connection options from the environment, as `quorate` itself
+    // does.
     let connect =
         Cli::try_parse_from(["quorate", "clusters"]).map_err(|e| CliError::usage(e.to_string()))?.connect;
     let session = Mutex::new(Session::new(&connect)?);
@@ -79,12 +82,15 @@ async fn answered(arguments: Vec<String>) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Takes the default port from the file of `--config`. No other key of the file concerns a client.
+/// Reads the default port from the `--config` file. No other key of that file affects a client.
 fn read_config(options: &mut Options) -> Result<(), CliError> {
     let Some(file) = options.get("config") else { return Ok(()) };
     let port = Config::read_default_port(Path::new(file)).map_err(CliError::usage)?;
     if !options.is_on("quiet") {
-        eprintln!("note: --config sets only DefaultInstancePort; the nodes' policy decides the rest");
+        eprintln!(
+            "note: only DefaultInstancePort is read from --config; everything else comes from \
+             Quorate's policy"
+        );
     }
     if let Some(port) = port {
         options.set_default("default-port", port.to_string());
@@ -92,7 +98,8 @@ fn read_config(options: &mut Options) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Returns whether the program stands in for the old binary, whose output differs in places from the client script's.
+/// Returns whether the program stands in for the `orchestrator` binary, whose output differs in places from
+/// that of the `orchestrator-client` script.
 fn is_binary() -> bool {
     std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with(NAMES[0]))
 }
@@ -120,6 +127,6 @@ async fn once(nodes: &Nodes, command: &Command, options: &Options) -> Result<Str
 }
 
 async fn cluster_name(nodes: &Nodes, hint: &str) -> Result<serde_json::Value, Failed> {
-    let asked = Asked::read(&format!("cluster-info/{}", commands::coded(hint)), Vec::new())?;
-    Ok(orchestrator::respond(nodes, &asked).await?.body["ClusterName"].take())
+    let request = Asked::read(&format!("cluster-info/{}", commands::coded(hint)), Vec::new())?;
+    Ok(orchestrator::respond(nodes, &request).await?.body["ClusterName"].take())
 }

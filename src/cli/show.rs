@@ -1,4 +1,4 @@
-//! Answers for people: trees, tables, sentences. Pure: messages in, text out.
+//! Formats responses as text: trees, tables and sentences. These functions do no I/O.
 
 pub mod fit;
 pub mod group;
@@ -10,17 +10,18 @@ pub mod tree;
 pub use crate::model::civil::time;
 use crate::proto::v1 as pb;
 
-/// What people call a cluster.
+/// Returns a cluster's alias, or its id if it has no alias.
 pub fn cluster_name<'a>(alias: &'a str, id: &'a str) -> &'a str {
     if alias.is_empty() { id } else { alias }
 }
 
-/// `text`, or a dash.
+/// Returns `text`, or a dash if it is empty.
 pub fn or_dash(text: &str) -> &str {
     if text.is_empty() { "-" } else { text }
 }
 
-/// Rows under a head. `fit` pads the columns; the last one is not.
+/// Formats a table with a header row. The result contains layout markers, which [`fit::fit`] turns into
+/// padding.
 pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let line = |cells: &mut dyn Iterator<Item = &str>| {
         let cells: Vec<String> = cells.map(|cell| cell.replace(fit::MARKS, " ")).collect();
@@ -33,9 +34,10 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     text
 }
 
-/// A change that has nothing else to tell.
+/// Formats the effects of a change.
 pub fn changed(changed: &pb::Changed) -> String {
-    let prefix = if changed.log_index == 0 { "dry run, nothing was changed; it would say: " } else { "" };
+    let prefix =
+        if changed.log_index == 0 { "dry run, nothing was changed; the result would be: " } else { "" };
     match changed.effects.is_empty() {
         true => format!("{prefix}done (log index {})\n", changed.log_index),
         false => changed.effects.iter().map(|effect| format!("{prefix}{effect}\n")).collect(),

@@ -1,5 +1,5 @@
-//! Commands with what each asks (`/api/...`, where `{name}` is the value of an option, `[name]` one that may be missing) and what it
-//! prints of the answer.
+//! The table of orchestrator's commands. Each row has the command's name, a template of its `/api/...` path
+//! and its output format. In a template, `{name}` is a required option and `[name]` an optional one.
 
 use super::{
     options::Options,
@@ -7,18 +7,18 @@ use super::{
 };
 use crate::{model::near::near, orchestrator};
 
-/// One command.
+/// One of orchestrator's commands.
 #[derive(Debug)]
 pub struct Command {
     name: &'static str,
     ask: &'static str,
-    /// What is printed.
+    /// The part of the response that is printed.
     pub show: Show,
 }
 
 macro_rules! commands {
-    ($($name:literal $ask:literal $show:expr;)*) => {
-        const COMMANDS: &[Command] = &[$(Command { name: $name, ask: $ask, show: $show }),*];
+    ($($name:literal $template:literal $show:expr;)*) => {
+        const COMMANDS: &[Command] = &[$(Command { name: $name, ask: $template, show: $show }),*];
     };
 }
 
@@ -151,11 +151,11 @@ commands! {
     "which-replicas" "instance-replicas/{instance}" Server;
 }
 
-/// Commands of the old binary that looked into its own database or process.
+/// Commands that inspect orchestrator's own database or process, each with what to use instead.
 const INSTEAD: &[(&str, &str)] = &[
-    ("access-token", "rights stand in each node's file (docs/api.md)"),
-    ("continuous", "`quorate serve`"),
-    ("dump-config", "`quorate policy get`"),
+    ("access-token", "roles are set in each node's configuration file (docs/api.md)"),
+    ("continuous", "use `quorate serve`"),
+    ("dump-config", "use `quorate policy get`"),
     (
         "correlate-binlog-pos",
         "`relocate --noop` shows whether a move is possible, and a move finds its coordinates itself",
@@ -164,60 +164,62 @@ const INSTEAD: &[(&str, &str)] = &[
         "correlate-relaylog-pos",
         "`relocate --noop` shows whether a move is possible, and a move finds its coordinates itself",
     ),
-    ("custom-command", "there are no agents on database hosts"),
+    ("custom-command", "Quorate has no agents on database hosts"),
     ("find-binlog-entry", "search the binlogs with mysqlbinlog"),
     (
         "internal-suggest-promoted-replacement",
         "`quorate plan CLUSTER` says which server would be promoted, and why",
     ),
     ("last-executed-relay-entry", "read the relay log with mysqlbinlog"),
-    ("redeploy-internal-db", "there is no database behind it"),
-    ("which-api", "`quorate nodes status`"),
+    ("redeploy-internal-db", "Quorate has no backend database"),
+    ("which-api", "use `quorate nodes status`"),
 ];
 
-/// The command that is meant. Words that have no command of their own are asked as they are: they say what to do instead.
+/// Looks up the command named by `-c`. A name that is not in the table is passed on as an API path, unless it
+/// looks like a typo.
 pub fn find(options: &Options) -> Result<&'static Command, String> {
     let name = options.command();
     if let Some(found) = COMMANDS.iter().find(|command| command.name == name) {
         return Ok(found);
     }
     if let Some((_, instead)) = INSTEAD.iter().find(|(known, _)| *known == name) {
-        return Err(format!("{name} has no meaning here: {instead}"));
+        return Err(format!("{name} is not supported: {instead}"));
     }
     match name.as_str() {
-        "" => Err("which command? `-c help` lists them".to_owned()),
-        // What has no meaning here says what to do instead.
+        "" => Err("no command was given; `-c help` lists the commands".to_owned()),
+        // For an unsupported endpoint, the API's error says what to use instead.
         _ => {
             static OTHER: Command = Command { name: "", ask: "{command}", show: Text };
             let is_known = orchestrator::is_word(&name);
             let names = COMMANDS.iter().map(|command| command.name.to_owned());
-            let meant = if is_known { Vec::new() } else { near(&name, names) };
-            if meant.is_empty() {
+            let suggestions = if is_known { Vec::new() } else { near(&name, names) };
+            if suggestions.is_empty() {
                 Ok(&OTHER)
             } else {
-                Err(format!("there is no command {name}; there is {}", meant.join(", ")))
+                Err(format!("unknown command {name}; did you mean {}?", suggestions.join(", ")))
             }
         }
     }
 }
 
-/// All there are.
+/// Returns the help text, which lists every command with its options.
 pub fn help() -> String {
     let names = COMMANDS.iter().map(|command| {
         let parts = command.ask.split(['/', '?', '=']).filter_map(option);
-        let options = parts.map(|(name, needed)| {
-            let written = match name {
+        let options = parts.map(|(name, required)| {
+            let usage = match name {
                 "cluster" => "-i SERVER|-a ALIAS".to_owned(),
                 "instance" => "-i SERVER".to_owned(),
                 "text" => "--pattern ...".to_owned(),
                 "destination" => "-d SERVER".to_owned(),
                 name => format!("--{name} ..."),
             };
-            if needed { format!(" {written}") } else { format!(" [{written}]") }
+            if required { format!(" {usage}") } else { format!(" [{usage}]") }
         });
         format!("  -c {}{}\n", command.name, options.collect::<String>())
     });
-    let head = "Commands of orchestrator, asked of the nodes in QUORATE_ENDPOINTS. `quorate help` has Quorate's own.\n";
+    let head = "orchestrator's commands, sent to the nodes in QUORATE_ENDPOINTS. `quorate help` lists \
+         Quorate's own.\n";
     head.to_owned() + &names.collect::<String>()
 }
 
@@ -244,7 +246,8 @@ impl Command {
         }
     }
 
-    /// Returns what the old binary printed, which is not always what the client script printed.
+    /// Returns the output format of the `orchestrator` binary, which can differ from that of the client
+    /// script.
     pub fn show_of_binary(&self) -> Show {
         match self.name {
             "clusters-alias" => Aliases('\t'),
@@ -255,19 +258,19 @@ impl Command {
         }
     }
 
-    /// Whether `-i` names the server that it is about, of which there may be several.
+    /// Returns whether the command acts on the server given by `-i`, which may then list several servers.
     pub fn is_about_a_server(&self) -> bool {
         self.ask.contains("/{instance}")
     }
 
-    /// The path behind `/api/`, and the query.
+    /// Returns the request's path below `/api/`, and its query parameters.
     pub fn request(&self, options: &Options) -> Result<(String, Vec<(String, String)>), String> {
         if self.ask == "{path}" {
             let path = options.get("path").ok_or("`-c api` needs --path")?;
             let (path, query) = path.split_once('?').unwrap_or((path, ""));
             let decode = |text: &str| {
                 orchestrator::decode(&text.replace('+', " "))
-                    .ok_or_else(|| format!("`{text}` is badly escaped"))
+                    .ok_or_else(|| format!("`{text}` has invalid percent-encoding"))
             };
             let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
                 let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -281,23 +284,23 @@ impl Command {
             parts.extend(value(part, options)?.map(|value| as_parts(part, &value, options)));
         }
         let mut pairs = Vec::new();
-        for (name, written) in query.split('&').filter_map(|pair| pair.split_once('=')) {
-            pairs.extend(value(written, options)?.map(|value| (name.to_owned(), value)));
+        for (name, template) in query.split('&').filter_map(|pair| pair.split_once('=')) {
+            pairs.extend(value(template, options)?.map(|value| (name.to_owned(), value)));
         }
         Ok((parts.join("/"), pairs))
     }
 }
 
-/// The option that a part names, and whether it must be given.
+/// Returns the option that a part of a template refers to, and whether it is required.
 fn option(part: &str) -> Option<(&str, bool)> {
     let between = |open, close| part.strip_prefix(open).and_then(|part: &str| part.strip_suffix(close));
-    let needed = between('{', '}').map(|name| (name, true));
-    needed.or_else(|| between('[', ']').map(|name| (name, false)))
+    let required = between('{', '}').map(|name| (name, true));
+    required.or_else(|| between('[', ']').map(|name| (name, false)))
 }
 
-/// What a part stands for; nothing where it may be missing and is.
+/// Returns the value of a part of a template, or `None` for an optional option that was not given.
 fn value(part: &str, options: &Options) -> Result<Option<String>, String> {
-    let Some((name, needed)) = option(part) else { return Ok(Some(part.to_owned())) };
+    let Some((name, required)) = option(part) else { return Ok(Some(part.to_owned())) };
     let given = match name {
         "cluster" => options
             .get("alias")
@@ -310,19 +313,19 @@ fn value(part: &str, options: &Options) -> Result<Option<String>, String> {
         name => options.get(name).map(str::to_owned),
     };
     match given {
-        None if needed => {
+        None if required => {
             let name = match name {
                 "cluster" => "instance or --alias",
                 "text" => "pattern",
                 name => name,
             };
-            Err(format!("--{name} must be given"))
+            Err(format!("--{name} is required"))
         }
         given => Ok(given),
     }
 }
 
-/// A value as it stands in a path: a server as its host and port.
+/// Encodes a value for a path. A server becomes two segments, host and port.
 fn as_parts(part: &str, value: &str, options: &Options) -> String {
     let port = options.get("default-port").unwrap_or("3306");
     match option(part) {
@@ -335,7 +338,7 @@ fn as_parts(part: &str, value: &str, options: &Options) -> String {
     }
 }
 
-/// Escapes a text for use as one part of a path.
+/// Percent-encodes text for use as one path segment.
 pub fn coded(text: &str) -> String {
     let byte = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' | b':' => {
@@ -392,11 +395,11 @@ mod tests {
             assert_eq!(asked(line).as_deref(), Ok(request), "{line}");
         }
         for (line, why) in [
-            ("-c relocate -i db3", "--destination must be given"),
-            ("-c topology", "--instance or --alias must be given"),
-            ("-c relocat -i db3", "there is relocate"),
+            ("-c relocate -i db3", "--destination is required"),
+            ("-c topology", "--instance or --alias is required"),
+            ("-c relocat -i db3", "did you mean relocate"),
             ("-c dump-config", "quorate policy get"),
-            ("-a orders", "which command?"),
+            ("-a orders", "no command was given"),
             ("-c move-up -i db3 -d db1", "does not take --destination"),
             ("-c force-master-failover -a orders -d db2", "does not take --destination"),
             ("-c flush-binary-logs -i db3 --binlog binlog.000009", "does not take --binlog"),
@@ -406,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_stand_in_order_once() {
+    fn commands_are_sorted_and_unique() {
         assert!(COMMANDS.windows(2).all(|pair| pair[0].name < pair[1].name));
     }
 }

@@ -1,4 +1,5 @@
-//! The link's calls to the nodes. `--noop` is enforced here, below all commands, so that no command can miss it.
+//! The compatible client's gRPC calls to the nodes. `--noop` is enforced here, below all commands, so that no
+//! command can miss it.
 
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, Value};
@@ -14,12 +15,13 @@ use crate::{
     proto::{self, Rpc as _, v1 as pb},
 };
 
-/// The reason with which a dry run stops at its first change. The text says what would have been done.
+/// The error reason with which a dry run stops at its first change. The error's text says what would have
+/// been done.
 pub const DRY_RUN: &str = "DRY_RUN";
-/// The longest response that is read.
+/// The largest response that is accepted.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// The nodes, over gRPC.
+/// A gRPC client of the Quorate group.
 pub struct Nodes {
     pub session: Mutex<Session>,
     /// Changes are only validated.
@@ -28,10 +30,10 @@ pub struct Nodes {
     pub owner: Option<String>,
 }
 
-/// A request that may be sent again.
+/// An encoded request that is safe to resend.
 #[derive(Clone)]
 struct Reads(Vec<u8>);
-/// A request that is sent once.
+/// An encoded request that must be sent only once.
 #[derive(Clone)]
 struct Changes(Vec<u8>);
 
@@ -48,20 +50,20 @@ fn internal(error: impl ToString) -> Failed {
 }
 
 impl Nodes {
-    async fn send(&self, path: &'static str, message: Vec<u8>, reads: bool) -> Result<Vec<u8>, Failed> {
+    async fn send(&self, path: &'static str, message: Vec<u8>, is_read: bool) -> Result<Vec<u8>, Failed> {
         let mut session = self.session.lock().await;
         let send = |channel: Channel, request: tonic::Request<Vec<u8>>| async move {
             let mut client = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
             client.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
             client.unary(request, PathAndQuery::from_static(path), Raw).await
         };
-        let answer = match reads {
+        let response = match is_read {
             true => session.ask(Reads(message), |channel, request| send(channel, request.map(|m| m.0))).await,
             false => {
                 session.ask(Changes(message), |channel, request| send(channel, request.map(|m| m.0))).await
             }
         };
-        answer.map_err(|error| Failed::new(&error.reason, error.text))
+        response.map_err(|error| Failed::new(&error.reason, error.text))
     }
 }
 
@@ -71,7 +73,7 @@ impl Group for Nodes {
         if orchestrator::reads(path) {
             return self.send(path, message, true).await;
         }
-        let method = proto::method(path).ok_or_else(|| internal(format!("there is no method {path}")))?;
+        let method = proto::method(path).ok_or_else(|| internal(format!("unknown method {path}")))?;
         let mut request = DynamicMessage::decode(method.input(), &message[..]).map_err(internal)?;
         if let Some(owner) = &self.owner {
             request.try_set_field_by_name("by", Value::String(owner.clone())).map_err(internal)?;

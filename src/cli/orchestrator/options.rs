@@ -1,10 +1,11 @@
-//! Options of orchestrator and of its client, in either way of writing them: `-i db1`, `--instance=db1`.
+//! Parses the options of orchestrator and orchestrator-client, in both spellings: `-i db1` and
+//! `--instance=db1`.
 
 use std::collections::BTreeMap;
 
 use super::commands::Command;
 
-/// What an option is called here, and its other names. A letter is an option of its own in both programs.
+/// The options that take a value: each one's canonical name, and its aliases in either program.
 const NAMES: &[(&str, &[&str])] = &[
     ("command", &["c"]),
     ("instance", &["i"]),
@@ -32,11 +33,12 @@ const NAMES: &[(&str, &[&str])] = &[
 /// Options without a value that have an effect.
 const SWITCHES: [&str; 6] = ["noop", "debug", "verbose", "quiet", "stack", "version"];
 
-/// Options without a value that ask for what always holds here: a client registers nowhere, goes through Raft, and maps no names.
+/// Flags that are accepted because they request what is always true here: the client does not register
+/// itself, always goes through Raft, and does not map host names.
 const ALWAYS_ON: [&str; 4] =
     ["skip-unresolve", "skip-unresolve-check", "skip-continuous-registration", "ignore-raft-setup"];
 
-/// Options without a value that cannot be honoured, with the reason.
+/// Flags that are not supported, each with the reason.
 const REFUSED: [(&str, &str); 4] = [
     ("strict", "every move gets the same checks"),
     ("skip-binlog-search", "a move without GTID always searches the binlogs for a Pseudo-GTID marker"),
@@ -44,7 +46,7 @@ const REFUSED: [(&str, &str); 4] = [
     ("enable-database-update", "there is no backend database"),
 ];
 
-/// What was written.
+/// The parsed command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
     given: BTreeMap<&'static str, String>,
@@ -53,7 +55,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Reads a command line.
+    /// Parses a command line.
     pub fn read(arguments: Vec<String>) -> Result<Self, String> {
         let mut options = Self::default();
         if let Ok(instance) = std::env::var("ORCHESTRATOR_INSTANCE") {
@@ -62,18 +64,22 @@ impl Options {
         let mut rest = arguments.into_iter();
         while let Some(argument) = rest.next() {
             let bare = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'));
-            let Some(written) = bare.filter(|name| !name.is_empty()) else {
-                // `orchestrator cli`, and a command without -c.
+            let Some(option) = bare.filter(|name| !name.is_empty()) else {
+                // A positional argument: one of orchestrator's modes, or a command that lacks its `-c`.
                 match argument.as_str() {
                     "cli" => continue,
                     "help" => return Ok(Self::help()),
-                    "http" => return Err("nodes are started by `quorate serve`".into()),
-                    _ => return Err(format!("`{argument}`: write -c COMMAND -i SERVER ...")),
+                    "http" => return Err("start a node with `quorate serve`".into()),
+                    _ => {
+                        return Err(format!(
+                            "unexpected argument `{argument}`; write -c COMMAND -i SERVER ..."
+                        ));
+                    }
                 }
             };
-            let (name, value) = match written.split_once('=') {
+            let (name, value) = match option.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
-                None => (written, None),
+                None => (option, None),
             };
             if matches!(name, "h" | "help") {
                 return Ok(Self::help());
@@ -81,9 +87,10 @@ impl Options {
             if options.read_switch(name, value.as_deref())? {
                 continue;
             }
-            let known = NAMES.iter().find(|(known, others)| *known == name || others.contains(&name));
-            let (name, _) = known.ok_or_else(|| format!("there is no option `{argument}`"))?;
-            // In `-d --noop`, an empty shell variable has left the value out. The dry run must not become that value.
+            let known = NAMES.iter().find(|(known, aliases)| *known == name || aliases.contains(&name));
+            let (name, _) = known.ok_or_else(|| format!("unknown option `{argument}`"))?;
+            // `-d --noop` results from an empty shell variable. `--noop` must not be taken as the value, or
+            // the dry run would be lost.
             let next = || rest.next().filter(|next| !matches!(next.as_str(), "--noop" | "-noop"));
             let value = value.or_else(next).ok_or_else(|| format!("`{argument}` needs a value"))?;
             options.set(name, value)?;
@@ -119,7 +126,7 @@ impl Options {
         let is_on = match value.unwrap_or("true").to_ascii_lowercase().as_str() {
             "true" | "t" | "1" => true,
             "false" | "f" | "0" => false,
-            other => return Err(format!("--{name} is true or false, not `{other}`")),
+            other => return Err(format!("--{name} must be true or false, not `{other}`")),
         };
         match (switch, refused) {
             (Some(name), _) => self.set(name, is_on.to_string())?,
@@ -130,12 +137,13 @@ impl Options {
     }
 
     fn check(self) -> Result<Self, String> {
-        let elsewhere =
+        let http_option =
             ["api", "auth", "headers-auth"].into_iter().find(|name| self.given.contains_key(name));
-        match elsewhere {
+        match http_option {
             Some(name) => Err(format!(
-                "--{name}: by this name the program asks the nodes in QUORATE_ENDPOINTS (HOST:PORT of their client ports, \
-                 with commas), as QUORATE_LOGIN_FILE or a certificate says who you are"
+                "--{name} is not supported: this client uses gRPC. Set QUORATE_ENDPOINTS to the \
+                 nodes' client addresses (HOST:PORT, comma-separated), and authenticate with \
+                 QUORATE_LOGIN_FILE or a client certificate"
             )),
             None => Ok(self),
         }
@@ -173,31 +181,31 @@ impl Options {
         }
     }
 
-    /// The command, by its newest name.
+    /// Returns the command's name, with deprecated spellings replaced by the current one.
     pub fn command(&self) -> String {
         crate::orchestrator::newest(self.get("command").unwrap_or_default())
     }
 
-    /// Whether somebody wants to know what there is.
+    /// Returns whether the user asked for help.
     pub fn wants_help(&self) -> bool {
         self.command() == "help"
     }
 
-    /// One set of options for each server that was named, where the command is about one.
+    /// Returns a copy of the options for each server listed in `-i`, if the command acts on a server.
     pub fn each(&self, command: &Command) -> Vec<Self> {
         let instance = self.get("instance").filter(|_| command.is_about_a_server());
-        let named: Vec<&str> = instance
-            .map(|all| all.split([',', ' ', '\n', '\r', '\t']).filter(|one| !one.is_empty()).collect())
+        let servers: Vec<&str> = instance
+            .map(|all| all.split([',', ' ', '\n', '\r', '\t']).filter(|server| !server.is_empty()).collect())
             .unwrap_or_default();
-        if named.len() < 2 {
+        if servers.len() < 2 {
             return vec![self.clone()];
         }
-        let with = |one: &&str| {
+        let for_server = |server: &&str| {
             let mut options = self.clone();
-            options.given.insert("instance", (*one).to_owned());
+            options.given.insert("instance", (*server).to_owned());
             options
         };
-        named.iter().map(with).collect()
+        servers.iter().map(for_server).collect()
     }
 }
 
@@ -210,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ways_of_writing_are_read() {
+    fn short_and_long_options_are_parsed() {
         for line in [
             "-c start-slave -i db1 -u 2h",
             "--command=start-slave --instance db1 -duration=2h",
@@ -227,7 +235,7 @@ mod tests {
         for (line, part) in [
             ("topology", "write -c COMMAND"),
             ("-c", "needs a value"),
-            ("-c topology --colour red", "no option `--colour`"),
+            ("-c topology --colour red", "unknown option `--colour`"),
             ("-c topology -U http://x:3000", "QUORATE_ENDPOINTS"),
             ("http", "quorate serve"),
             ("-c relocate --strict", "not supported"),

@@ -1,27 +1,26 @@
-//! What is printed of an answer: names of servers, a line each, where there is no other text.
+//! Formats API responses as orchestrator's command line prints them, mostly as one server per line.
 
 use serde_json::Value;
 
-/// Which part of an answer is printed.
+/// The part of a response that is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Show {
-    /// Nothing.
     Nothing,
-    /// A text, a number, or a line for each of several.
+    /// A string or a number, or one line for each element of a list.
     Text,
-    /// The whole answer, as JSON.
+    /// The whole response, as JSON.
     Json,
-    /// It is the key of a server, or of several.
+    /// `host:port`, where the response is an instance key or a list of keys.
     Key,
-    /// The server's.
+    /// `host:port`, where the response is an instance or a list of instances.
     Server,
-    /// The server's and its source's: `db2:3306<db1:3306`.
+    /// The server and its source: `db2:3306<db1:3306`.
     Moved,
-    /// The server that took over.
+    /// The server that was promoted.
     Successor,
-    /// The source's.
+    /// The server's source.
     Source,
-    /// One field, by its place, of one or of several.
+    /// The field at this JSON pointer, for each element of the response.
     Field(&'static str),
     /// The name and the alias of each cluster, with this separator.
     Aliases(char),
@@ -29,60 +28,61 @@ pub enum Show {
     Rules,
     /// The cluster, its alias, the pool and the server, separated by tabs.
     Pools,
-    /// The server, if both threads run; if none does.
+    /// The server, if both replication threads are in this state (1: running, 0: stopped).
     IfThreads(i64),
-    /// Servers whose replication stopped with an error; those where it runs.
+    /// The servers whose replication has stopped with an error.
     Broken,
+    /// The servers whose replication is running.
     Running,
-    /// What is wrong, with where.
+    /// Each problem, with its server and cluster.
     Analysis,
-    /// The datacenter that most have.
+    /// The datacenter that contains the most servers.
     MostCommonDatacenter,
-    /// The key, if the answer is yes.
+    /// The server's key, if the response's message is `true`.
     IfTrue,
 }
 
-/// The text.
+/// Formats a response.
 pub fn text(show: Show, body: &Value) -> String {
-    let told = if body.get("Code").is_some() { &body["Details"] } else { body };
-    let several: Vec<&Value> = match told {
+    let details = if body.get("Code").is_some() { &body["Details"] } else { body };
+    let items: Vec<&Value> = match details {
         Value::Array(all) => all.iter().collect(),
         Value::Null => Vec::new(),
-        one => vec![one],
+        item => vec![item],
     };
-    let each = |tell: &dyn Fn(&Value) -> Option<String>| -> String {
-        several.iter().filter_map(|one| tell(one)).map(|line| line + "\n").collect()
+    let each = |format_item: &dyn Fn(&Value) -> Option<String>| -> String {
+        items.iter().filter_map(|item| format_item(item)).map(|line| line + "\n").collect()
     };
     match show {
         Show::Nothing => String::new(),
         Show::Json => format!("{body:#}\n"),
-        Show::Text if told == "" && told != body => String::new(),
-        Show::Text => each(&|one| Some(plain(one))),
-        Show::Key => each(&|one| Some(key(one))),
-        Show::Server => each(&|one| Some(key(&one["Key"]))),
-        Show::Source => each(&|one| (one["MasterKey"]["Port"] != 0).then(|| key(&one["MasterKey"]))),
-        Show::Moved => each(&|one| Some(format!("{}<{}", key(&one["Key"]), key(&one["MasterKey"])))),
-        Show::Successor => each(&|one| Some(key(&one["SuccessorKey"]))),
-        Show::Field(place) => each(&|one| one.pointer(place).map(plain)),
-        Show::Rules => each(&|one| Some(format!("{} {}", key(one), plain(&one["PromotionRule"])))),
-        Show::Pools => each(&|one| {
-            let columns = ["ClusterName", "ClusterAlias", "Pool"].map(|name| plain(&one[name]));
-            Some(format!("{}\t{}", columns.join("\t"), key(&one["Key"])))
+        Show::Text if details == "" && details != body => String::new(),
+        Show::Text => each(&|item| Some(plain(item))),
+        Show::Key => each(&|item| Some(key(item))),
+        Show::Server => each(&|item| Some(key(&item["Key"]))),
+        Show::Source => each(&|item| (item["MasterKey"]["Port"] != 0).then(|| key(&item["MasterKey"]))),
+        Show::Moved => each(&|item| Some(format!("{}<{}", key(&item["Key"]), key(&item["MasterKey"])))),
+        Show::Successor => each(&|item| Some(key(&item["SuccessorKey"]))),
+        Show::Field(pointer) => each(&|item| item.pointer(pointer).map(plain)),
+        Show::Rules => each(&|item| Some(format!("{} {}", key(item), plain(&item["PromotionRule"])))),
+        Show::Pools => each(&|item| {
+            let columns = ["ClusterName", "ClusterAlias", "Pool"].map(|name| plain(&item[name]));
+            Some(format!("{}\t{}", columns.join("\t"), key(&item["Key"])))
         }),
-        Show::Aliases(separator) => each(&|one| {
-            Some(format!("{}{separator}{}", plain(&one["ClusterName"]), plain(&one["ClusterAlias"])))
+        Show::Aliases(separator) => each(&|item| {
+            Some(format!("{}{separator}{}", plain(&item["ClusterName"]), plain(&item["ClusterAlias"])))
         }),
-        Show::IfThreads(state) => each(&|one| threads(one, state).then(|| key(&one["Key"]))),
-        Show::Running => each(&|one| threads(one, 1).then(|| key(&one["Key"]))),
+        Show::IfThreads(state) => each(&|item| threads(item, state).then(|| key(&item["Key"]))),
+        Show::Running => each(&|item| threads(item, 1).then(|| key(&item["Key"]))),
         Show::Broken => {
-            let failed = |one: &Value| {
-                !plain(&one["LastSQLError"]).is_empty() || !plain(&one["LastIOError"]).is_empty()
+            let failed = |item: &Value| {
+                !plain(&item["LastSQLError"]).is_empty() || !plain(&item["LastIOError"]).is_empty()
             };
-            each(&|one| (!threads(one, 1) && failed(one)).then(|| key(&one["Key"])))
+            each(&|item| (!threads(item, 1) && failed(item)).then(|| key(&item["Key"])))
         }
-        Show::Analysis => each(&|one| Some(analysis(one))),
-        Show::MostCommonDatacenter => most_common(&several),
-        Show::IfTrue => each(&|one| (plain(&body["Message"]) == "true").then(|| key(one))),
+        Show::Analysis => each(&|item| Some(analysis(item))),
+        Show::MostCommonDatacenter => most_common(&items),
+        Show::IfTrue => each(&|item| (plain(&body["Message"]) == "true").then(|| key(item))),
     }
 }
 
@@ -144,8 +144,8 @@ mod tests {
         let done = json!({"Code": "OK", "Message": "true", "Details": server("db2", 1)});
         assert_eq!(text(Show::Moved, &done), "db2:3306<db1:3306\n");
         assert_eq!(text(Show::IfThreads(0), &done), "");
-        let told = json!({"Code": "OK", "Message": "", "Details": null});
-        assert_eq!(text(Show::Text, &told), "");
+        let empty = json!({"Code": "OK", "Message": "", "Details": null});
+        assert_eq!(text(Show::Text, &empty), "");
         assert_eq!(text(Show::Text, &json!("healthy")), "healthy\n");
     }
 }
