@@ -1,4 +1,4 @@
-//! One function a verb: its request, its answer, how it is printed.
+//! Runs the client subcommands. Each builds a request, calls a node and prints the response.
 
 mod arrange;
 mod check;
@@ -24,7 +24,7 @@ use crate::{
     proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient},
 };
 
-/// Longest answer that is read.
+/// The largest response that is accepted.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 fn topology(channel: Channel) -> TopologyClient<Channel> {
@@ -35,7 +35,8 @@ fn recovery(channel: Channel) -> RecoveryClient<Channel> {
     RecoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
-/// Asks one typed call of the session: `ask!(session, client, method, request)`.
+/// Calls a gRPC method through the session, which tries each endpoint: `ask!(session, client, method,
+/// request)`.
 macro_rules! ask {
     ($session:expr, $client:expr, $method:ident, $request:expr) => {
         $session
@@ -45,7 +46,7 @@ macro_rules! ask {
 }
 pub(super) use ask;
 
-/// Runs a verb.
+/// Runs a subcommand.
 pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
     if let Verb::Completions { shell } = cli.verb {
         return completions(shell);
@@ -89,8 +90,8 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
                 validate_only: dry_run,
                 by: session.by.clone(),
             };
-            let answer = ask!(session, recovery, switchover, request)?;
-            operate::finish(session, out, answer, no_wait).await
+            let response = ask!(session, recovery, switchover, request)?;
+            operate::finish(session, out, response, no_wait).await
         }
         Verb::Failover { cluster, to, dry_run, waive, no_wait } => {
             let request = pb::FailoverRequest {
@@ -101,8 +102,8 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
                 validate_only: dry_run,
                 by: session.by.clone(),
             };
-            let answer = ask!(session, recovery, failover, request).map_err(operate::with_waiver)?;
-            operate::finish(session, out, answer, no_wait).await
+            let response = ask!(session, recovery, failover, request).map_err(operate::with_waiver)?;
+            operate::finish(session, out, response, no_wait).await
         }
         Verb::Nodes(verb) => nodes::run(session, out, verb).await,
         Verb::Serve { .. } | Verb::Proxy(_) | Verb::Completions { .. } => {
@@ -141,12 +142,12 @@ async fn show_topology(
         Some(cluster) => cluster,
         None => only_cluster(session).await?,
     };
-    let whole = ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?;
+    let response = ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?;
     if plain {
-        let tree = show::tree::members(&whole.members, Paint(false));
+        let tree = show::tree::members(&response.members, Paint(false));
         return write_out(&harmless(&show::fit::fit(&tree, None), false));
     }
-    out.print(|| json::cluster(&whole), |paint| show::lists::topology(&whole, paint))
+    out.print(|| json::cluster(&response), |paint| show::lists::topology(&response, paint))
 }
 
 async fn only_cluster(session: &mut Session) -> Result<String, CliError> {
@@ -159,10 +160,10 @@ async fn only_cluster(session: &mut Session) -> Result<String, CliError> {
     let name = |c: &pb::ClusterSummary| show::cluster_name(&c.alias, &c.cluster).to_owned();
     match list.clusters.as_slice() {
         [one] => Ok(one.cluster.clone()),
-        [] => Err(CliError::local("no cluster yet; `quorate discover HOST:PORT` adopts one")),
+        [] => Err(CliError::local("no clusters yet; add one with `quorate discover HOST:PORT`")),
         many => {
             let names: Vec<String> = many.iter().map(name).collect();
-            Err(CliError::usage(format!("which one? there are {}", names.join(", "))))
+            Err(CliError::usage(format!("there are several clusters; name one of: {}", names.join(", "))))
         }
     }
 }
@@ -174,13 +175,13 @@ async fn problems(session: &mut Session, out: &Printer, cluster: Option<String>)
 }
 
 async fn explain(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
-    let answer = ask!(session, recovery, explain, pb::ExplainRequest { cluster, stale: session.stale })?;
-    out.print(|| json::explain(&answer), |paint| show::recovery::explain(&answer, paint))
+    let response = ask!(session, recovery, explain, pb::ExplainRequest { cluster, stale: session.stale })?;
+    out.print(|| json::explain(&response), |paint| show::recovery::explain(&response, paint))
 }
 
 async fn plan(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
-    let answer = ask!(session, recovery, get_plan, pb::GetPlanRequest { cluster, stale: session.stale })?;
-    out.print(|| json::plan(&answer), |paint| show::recovery::plan(&answer, paint))
+    let response = ask!(session, recovery, get_plan, pb::GetPlanRequest { cluster, stale: session.stale })?;
+    out.print(|| json::plan(&response), |paint| show::recovery::plan(&response, paint))
 }
 
 async fn candidate(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
@@ -189,7 +190,7 @@ async fn candidate(session: &mut Session, out: &Printer, cluster: String) -> Res
         let why: Vec<&str> = plan.blocked_by.iter().map(|refusal| refusal.text.as_str()).collect();
         return Err(CliError::new(EXIT_FAILED, "NO_SAFE_CANDIDATE", why.join("; ")));
     }
-    let why = plan.considered.iter().find(|one| one.chosen).map(|one| one.why.as_str());
+    let why = plan.considered.iter().find(|server| server.chosen).map(|server| server.why.as_str());
     out.print(
         || serde_json::json!({"cluster": plan.cluster, "candidate": plan.new_primary, "why": why}),
         |_| format!("{}\n", plan.new_primary),

@@ -1,60 +1,60 @@
-//! Lays an answer out: columns, and on a terminal so that it fits. There lines that are alike are folded with a count, a suffix
-//! that all host names share is cut, and what is still too wide goes on in the next line. Elsewhere (a pipe, a file) everything is
-//! written as it is.
+//! Lays out text output. Table columns are always padded. On a terminal the output is also made to fit: runs
+//! of similar lines are collapsed into a count, a domain suffix that all host names share is removed, and
+//! lines that are still too wide are wrapped. Output to a pipe or a file is never shortened or wrapped.
 
 use std::collections::BTreeSet;
 
 use super::paint::width;
 
-/// Begins a table: its columns have nothing to do with those above it.
+/// Marks the header row of a table, whose columns are sized independently of the lines above.
 pub const TABLE: char = '\u{1d}';
-/// Between two columns.
+/// Separates two columns with a gap of two spaces.
 pub const COLUMN: char = '\u{1f}';
-/// Between two columns that stand closer.
+/// Separates two columns with a gap of one space.
 pub const CLOSE: char = '\u{1e}';
 
-/// All three: nothing that is shown may bring its own.
+/// All layout markers. They must be removed from any text that is put into a cell.
 pub const MARKS: [char; 3] = [TABLE, COLUMN, CLOSE];
 
-/// More lines than this that are alike are folded ...
+/// A run of similar lines is collapsed if it is longer than this.
 const ALIKE_MAX: usize = 8;
-/// ... to this many and a count.
+/// The number of lines that remain of a collapsed run.
 const ALIKE_SHOWN: usize = 3;
-/// How far what does not fit is set in.
+/// The extra indentation of a continuation line.
 const INDENT: usize = 4;
 
 struct Line {
-    /// With the spaces that follow each when it is padded.
+    /// Each cell's text, and the width of the gap that follows its column.
     cells: Vec<(String, usize)>,
     begins: bool,
-    /// Says how many were folded here: takes part in no column.
+    /// The line reports how many lines were collapsed. It does not affect column widths.
     count: bool,
 }
 
-/// The text for people, on a terminal of that many columns or elsewhere.
+/// Lays out `text` for a terminal of the given width, or for a pipe if `columns` is `None`.
 pub fn fit(text: &str, columns: Option<usize>) -> String {
     let lines: Vec<Line> = text.lines().map(read).collect();
-    let Some(most) = columns else { return lay_out(&lines, None) };
+    let Some(max_width) = columns else { return lay_out(&lines, None) };
     let lines = fold(lines);
     let plain = lay_out(&lines, None);
-    if plain.lines().all(|line| width(line) <= most) {
+    if plain.lines().all(|line| width(line) <= max_width) {
         return plain;
     }
     let suffix = common_suffix(text);
-    let Some(suffix) = suffix else { return lay_out(&lines, Some(most)) };
+    let Some(suffix) = suffix else { return lay_out(&lines, Some(max_width)) };
     let cut = |line: Line| {
         let cells = line.cells.into_iter().map(|(cell, gap)| (without(&cell, &suffix), gap));
         Line { cells: cells.collect(), ..line }
     };
     let lines: Vec<Line> = lines.into_iter().map(cut).collect();
-    format!("{}(host names end in {suffix})\n", lay_out(&lines, Some(most)))
+    format!("{}(host names end in {suffix})\n", lay_out(&lines, Some(max_width)))
 }
 
 fn read(line: &str) -> Line {
     let begins = line.starts_with(TABLE);
     let mut cells = vec![(String::new(), 0)];
     for c in line.trim_start_matches(TABLE).chars() {
-        let last = cells.last_mut().expect("there is one");
+        let last = cells.last_mut().expect("a line starts with one cell");
         match c {
             COLUMN | CLOSE => {
                 last.1 = if c == COLUMN { 2 } else { 1 };
@@ -66,7 +66,7 @@ fn read(line: &str) -> Line {
     Line { cells, begins, count: false }
 }
 
-fn lay_out(lines: &[Line], most: Option<usize>) -> String {
+fn lay_out(lines: &[Line], max_width: Option<usize>) -> String {
     let mut text = String::new();
     let mut rest = lines;
     while let Some(first) = rest.first() {
@@ -76,13 +76,13 @@ fn lay_out(lines: &[Line], most: Option<usize>) -> String {
             false => 1,
         };
         let (block, after) = rest.split_at(length);
-        lay_out_block(block, most, &mut text);
+        lay_out_block(block, max_width, &mut text);
         rest = after;
     }
     text
 }
 
-fn lay_out_block(block: &[Line], most: Option<usize>, text: &mut String) {
+fn lay_out_block(block: &[Line], max_width: Option<usize>, text: &mut String) {
     let columns = block.iter().map(|line| line.cells.len()).max().unwrap_or(1);
     let widest = |column: usize| {
         let cells = block.iter().filter(|line| !line.count).filter_map(|line| line.cells.get(column));
@@ -98,21 +98,22 @@ fn lay_out_block(block: &[Line], most: Option<usize>, text: &mut String) {
         line.truncate(line.trim_end().len());
         line
     };
-    let too_wide = |line: &Line| !line.count && most.is_some_and(|most| width(&row(&line.cells)) > most);
-    let below = columns > 1 && block.iter().any(too_wide);
+    let too_wide =
+        |line: &Line| !line.count && max_width.is_some_and(|max_width| width(&row(&line.cells)) > max_width);
+    let last_column_below = columns > 1 && block.iter().any(too_wide);
     for (n, line) in block.iter().enumerate() {
         let (main, last) = match line.cells.split_last() {
-            Some(((last, _), main)) if below && !line.count && line.cells.len() == columns => {
+            Some(((last, _), main)) if last_column_below && !line.count && line.cells.len() == columns => {
                 (main, last.as_str())
             }
             _ => (&line.cells[..], ""),
         };
-        wrapped(&row(main), most, text);
-        // The head of a column that stands below the others would head nothing.
+        wrapped(&row(main), max_width, text);
+        // The last column is printed on a line of its own below each row, so its heading is left out.
         let is_head = n == 0 && line.begins;
         if !last.is_empty() && !is_head {
             let indent = main.first().map_or(0, |(cell, _)| leading(cell));
-            wrapped(&format!("{}{last}", " ".repeat(indent + INDENT)), most, text);
+            wrapped(&format!("{}{last}", " ".repeat(indent + INDENT)), max_width, text);
         }
     }
 }
@@ -121,9 +122,9 @@ fn leading(text: &str) -> usize {
     text.len() - text.trim_start_matches(' ').len()
 }
 
-/// Appends a line, gone on with below itself where it is too wide.
-fn wrapped(line: &str, most: Option<usize>, text: &mut String) {
-    let Some(most) = most.filter(|most| width(line) > *most) else {
+/// Appends a line, wrapping it at spaces if it is too wide.
+fn wrapped(line: &str, max_width: Option<usize>, text: &mut String) {
+    let Some(max_width) = max_width.filter(|max_width| width(line) > *max_width) else {
         text.push_str(line);
         text.push('\n');
         return;
@@ -132,8 +133,8 @@ fn wrapped(line: &str, most: Option<usize>, text: &mut String) {
     let mut used = indent;
     text.extend(std::iter::repeat_n(' ', indent));
     for (n, word) in line[indent..].split(' ').enumerate() {
-        let wide = width(word);
-        if n > 0 && used + 1 + wide > most && used > indent + INDENT {
+        let word_width = width(word);
+        if n > 0 && used + 1 + word_width > max_width && used > indent + INDENT {
             text.push('\n');
             text.extend(std::iter::repeat_n(' ', indent + INDENT));
             used = indent + INDENT;
@@ -142,84 +143,87 @@ fn wrapped(line: &str, most: Option<usize>, text: &mut String) {
             used += 1;
         }
         text.push_str(word);
-        used += wide;
+        used += word_width;
     }
     text.push('\n');
 }
 
-/// Runs of lines that differ in nothing but whom they are about and in spans of time.
+/// Collapses long runs of lines that differ only in server addresses and durations.
 fn fold(lines: Vec<Line>) -> Vec<Line> {
     let mut folded: Vec<Line> = Vec::new();
     let mut lines = lines.into_iter().map(|line| (likeness(&line), line)).peekable();
-    while let Some((like, first)) = lines.next() {
+    while let Some((pattern, first)) = lines.next() {
         let indent = leading(&first.cells[0].0);
-        let mut alike = vec![first];
-        while let Some((_, line)) = lines.next_if(|(other, line)| *other == like && !line.begins) {
-            alike.push(line);
+        let mut run = vec![first];
+        while let Some((_, line)) = lines.next_if(|(other, line)| *other == pattern && !line.begins) {
+            run.push(line);
         }
-        let more = alike.len().saturating_sub(ALIKE_SHOWN);
-        let fold = alike.len() > ALIKE_MAX && !like.trim().is_empty();
-        folded.extend(alike.into_iter().take(if fold { ALIKE_SHOWN } else { usize::MAX }));
+        let more = run.len().saturating_sub(ALIKE_SHOWN);
+        let fold = run.len() > ALIKE_MAX && !pattern.trim().is_empty();
+        folded.extend(run.into_iter().take(if fold { ALIKE_SHOWN } else { usize::MAX }));
         if fold {
-            let note = format!("{}... and {more} more of the same (`| cat` shows them)", " ".repeat(indent));
+            let note =
+                format!("{}... and {more} similar lines (pipe to `cat` to see all)", " ".repeat(indent));
             folded.push(Line { cells: vec![(note, 0)], begins: false, count: true });
         }
     }
     folded
 }
 
+/// Returns the line with its addresses and durations masked, so that similar lines compare equal.
 fn likeness(line: &Line) -> String {
-    let mut like = String::new();
+    let mut masked = String::new();
     for (cell, _) in &line.cells {
         let mut rest = cell.as_str();
         while let Some((before, _, after)) = next_address(rest) {
-            like.push_str(&rest[..before]);
-            like.push('@');
+            masked.push_str(&rest[..before]);
+            masked.push('@');
             rest = &rest[after..];
         }
-        like.push_str(rest);
-        like.push(COLUMN);
+        masked.push_str(rest);
+        masked.push(COLUMN);
     }
-    let words: Vec<&str> = like.split(' ').collect();
-    let is_span = |n: usize| {
+    let words: Vec<&str> = masked.split(' ').collect();
+    let is_duration = |n: usize| {
         let next = words.get(n + 1).map(|word| word.trim_end_matches(COLUMN));
         matches!(next, Some("ms" | "s" | "min" | "h"))
     };
-    let same = |(n, word): (usize, &&str)| match word.parse::<u64>().is_ok() && is_span(n) {
+    let mask = |(n, word): (usize, &&str)| match word.parse::<u64>().is_ok() && is_duration(n) {
         true => "0".to_owned(),
         false => (*word).to_owned(),
     };
-    words.iter().enumerate().map(same).collect::<Vec<_>>().join(" ")
+    words.iter().enumerate().map(mask).collect::<Vec<_>>().join(" ")
 }
 
-/// The next `HOST:PORT`: where it begins, its host, where it ends.
+/// Finds the next `HOST:PORT` and returns its start offset, its host and its end offset.
 fn next_address(text: &str) -> Option<(usize, &str, usize)> {
-    let of_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    let is_host_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     let mut from = 0;
     while let Some(colon) = text[from..].find(':').map(|at| from + at) {
-        let begins = text[..colon]
-            .rfind(|c| !of_host(c))
+        let start = text[..colon]
+            .rfind(|c| !is_host_char(c))
             .map_or(0, |at| at + text[at..].chars().next().map_or(1, char::len_utf8));
         let digits = text[colon + 1..].bytes().take_while(u8::is_ascii_digit).count();
-        let ends = colon + 1 + digits;
-        let goes_on = text[ends..].starts_with(|c: char| of_host(c) && c != '.');
-        let host = &text[begins..colon];
-        // A time of day is none.
-        let named = host.contains(|c: char| c.is_ascii_alphabetic()) || host.matches('.').count() == 3;
-        if named && (2..=5).contains(&digits) && !goes_on {
-            return Some((begins, host, ends));
+        let end = colon + 1 + digits;
+        let continues = text[end..].starts_with(|c: char| is_host_char(c) && c != '.');
+        let host = &text[start..colon];
+        // This rules out a time of day, such as 12:34.
+        let is_host = host.contains(|c: char| c.is_ascii_alphabetic()) || host.matches('.').count() == 3;
+        if is_host && (2..=5).contains(&digits) && !continues {
+            return Some((start, host, end));
         }
         from = colon + 1;
     }
     None
 }
 
-/// What the names of all hosts end in, with its dot; each keeps a part of its own.
+/// Returns the domain suffix that all host names share, with its leading dot. Every host keeps at least one
+/// label.
 fn common_suffix(text: &str) -> Option<String> {
     let mut hosts = BTreeSet::new();
     let mut rest = text;
     while let Some((_, host, after)) = next_address(rest) {
-        // An address in numbers has no domain.
+        // An IP address has no domain.
         if host.contains('.') && host.contains(|c: char| c.is_ascii_alphabetic()) {
             hosts.insert(host);
         }
@@ -239,11 +243,11 @@ fn common_suffix(text: &str) -> Option<String> {
 fn without(text: &str, suffix: &str) -> String {
     let mut cut = String::new();
     let mut rest = text;
-    while let Some((begins, host, ends)) = next_address(rest) {
-        cut.push_str(&rest[..begins]);
+    while let Some((start, host, end)) = next_address(rest) {
+        cut.push_str(&rest[..start]);
         cut.push_str(host.strip_suffix(suffix).unwrap_or(host));
-        cut.push_str(&rest[begins + host.len()..ends]);
-        rest = &rest[ends..];
+        cut.push_str(&rest[start + host.len()..end]);
+        rest = &rest[end..];
     }
     cut + rest
 }
@@ -265,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_all_hosts_end_in_is_cut_where_lines_are_too_wide() {
+    fn a_shared_domain_is_removed_when_lines_are_too_wide() {
         let text = table(&[
             ["SERVER", "STATE", "WHAT"],
             ["db1.dc1.prod.example.com:3306", "ok", "it works"],
@@ -276,17 +280,17 @@ mod tests {
             ],
         ]);
         assert!(fit(&text, None).contains("db2.dc1.prod.example.com:3306  dead"));
-        let told = fit(&text, Some(60));
+        let output = fit(&text, Some(60));
         assert_eq!(
-            told,
+            output,
             "SERVER    STATE\ndb1:3306  ok\n    it works\ndb2:3306  dead\n    replica db2:3306 does not answer: silent for 4 s\n\
              (host names end in .dc1.prod.example.com)\n"
         );
-        assert!(told.lines().all(|line| width(line) <= 60));
+        assert!(output.lines().all(|line| width(line) <= 60));
     }
 
     #[test]
-    fn addresses_in_numbers_and_times_are_no_host_names() {
+    fn ip_addresses_and_times_have_no_domain() {
         assert_eq!(common_suffix("10.0.0.1:3306 10.1.0.1:3306 at 12:34:56.789"), None);
         assert_eq!(common_suffix("a.x.org:3306 and b.x.org:3306."), Some(".x.org".into()));
         assert_eq!(common_suffix("a.x.org:3306"), None);
@@ -294,18 +298,18 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_are_alike_are_folded_with_a_count_on_a_terminal_only() {
+    fn similar_lines_are_collapsed_only_on_a_terminal() {
         let lines: String = (1..=60).map(|n| format!("  db{n}:3306: last answer {n} s ago\n")).collect();
         let text = format!("head\n{lines}  db61:3306: refused\n");
         assert_eq!(fit(&text, None), text);
-        let told = fit(&text, Some(80));
-        assert_eq!(told.lines().count(), 6, "{told}");
-        assert!(told.contains("  ... and 57 more of the same"), "{told}");
+        let output = fit(&text, Some(80));
+        assert_eq!(output.lines().count(), 6, "{output}");
+        assert!(output.contains("  ... and 57 similar lines"), "{output}");
     }
 
     #[test]
-    fn a_long_sentence_goes_on_set_in() {
-        let told = fit("  one two three four five six\n", Some(16));
-        assert_eq!(told, "  one two three\n      four five\n      six\n");
+    fn a_long_line_is_wrapped_and_indented() {
+        let output = fit("  one two three four five six\n", Some(16));
+        assert_eq!(output, "  one two three\n      four five\n      six\n");
     }
 }

@@ -1,16 +1,17 @@
-//! The group of nodes.
+//! Formats the state of the Raft group.
 
 use super::{or_dash, paint::Paint, table};
 use crate::{cli::json::enum_name, proto::v1 as pb};
 
-/// Who leads, who follows, who is missing.
+/// Formats the leader and a table of the nodes.
 pub fn status(group: &pb::GroupStatus, paint: Paint) -> String {
     if !group.wiped.is_empty() {
         return format!("{}\n", group.wiped);
     }
     if !group.initialised {
         return format!(
-            "node {} of group {} belongs to no group yet; `quorate nodes init 1=HOST:PORT ...` makes one\n",
+            "node {} of group {} is not initialised; create the group with `quorate nodes init \
+             1=HOST:PORT ...`\n",
             group.answered_by, group.group
         );
     }
@@ -19,7 +20,7 @@ pub fn status(group: &pb::GroupStatus, paint: Paint) -> String {
         id => format!("leader is node {id}"),
     };
     let head = format!(
-        "group {}: {leader}, term {}, log index {}, as node {} sees it\n",
+        "group {}: {leader}, term {}, log index {} (reported by node {})\n",
         paint.bold(&group.group),
         group.term,
         group.log_index,
@@ -51,8 +52,8 @@ pub fn status(group: &pb::GroupStatus, paint: Paint) -> String {
     )
 }
 
-/// A new group.
-pub fn initialised(answer: &pb::InitResponse) -> String {
-    let nodes: Vec<String> = answer.nodes.iter().map(|n| format!("{}={}", n.id, n.address)).collect();
-    format!("group {} is made of {} nodes: {}\n", answer.group, nodes.len(), nodes.join(" "))
+/// Formats the result of `nodes init`.
+pub fn initialised(response: &pb::InitResponse) -> String {
+    let nodes: Vec<String> = response.nodes.iter().map(|n| format!("{}={}", n.id, n.address)).collect();
+    format!("created group {} with {} nodes: {}\n", response.group, nodes.len(), nodes.join(" "))
 }

@@ -1,4 +1,4 @@
-//! Tables: clusters, problems, events, policy, settings, discoveries.
+//! Formats clusters, problems, events, the policy, settings and discovery results.
 
 use super::{cluster_name, or_dash, paint::Paint, table, time, tree};
 use crate::{
@@ -6,10 +6,10 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// Clusters, one a line.
+/// Formats a table of clusters.
 pub fn clusters(list: &[pb::ClusterSummary], paint: Paint) -> String {
     if list.is_empty() {
-        return "no cluster yet; `quorate discover HOST:PORT` adopts one\n".into();
+        return "no clusters yet; add one with `quorate discover HOST:PORT`\n".into();
     }
     let row = |c: &pb::ClusterSummary| {
         let problems = match c.problems.is_empty() {
@@ -29,7 +29,7 @@ pub fn clusters(list: &[pb::ClusterSummary], paint: Paint) -> String {
         if c.durability == "unprotected" {
             notes.push(paint.warn("unprotected"));
         }
-        let primary = if c.primary.is_empty() { paint.bad("unclear") } else { c.primary.clone() };
+        let primary = if c.primary.is_empty() { paint.bad("unknown") } else { c.primary.clone() };
         vec![
             cluster_name(&c.alias, &c.cluster).to_owned(),
             c.flavor.clone(),
@@ -44,7 +44,7 @@ pub fn clusters(list: &[pb::ClusterSummary], paint: Paint) -> String {
     table(&["CLUSTER", "FLAVOR", "PRIMARY", "EPOCH", "MEMBERS", "PROBLEMS", ""], &rows)
 }
 
-/// Problems, one a line.
+/// Formats a table of problems.
 pub fn problems(list: &[pb::Problem], paint: Paint) -> String {
     if list.is_empty() {
         return "no problems\n".into();
@@ -61,10 +61,10 @@ pub fn problems(list: &[pb::Problem], paint: Paint) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = list.iter().map(row).collect();
-    table(&["SEVERITY", "CLUSTER", "CODE", "SERVER", "SEEN BY", "WHAT"], &rows)
+    table(&["SEVERITY", "CLUSTER", "CODE", "SERVER", "SEEN BY", "DESCRIPTION"], &rows)
 }
 
-/// One event, one line.
+/// Formats an event as one line.
 pub fn event(event: &pb::Event, paint: Paint) -> String {
     let kind = match event.kind.as_str() {
         "alert" | "quarantined" => paint.bad(&event.kind),
@@ -88,27 +88,27 @@ pub fn event(event: &pb::Event, paint: Paint) -> String {
     )
 }
 
-/// A discovery.
-pub fn discovered(d: &pb::DiscoverResponse, dry_run: bool, paint: Paint) -> String {
-    let what = match (dry_run, d.adopted) {
-        (true, true) => "would be adopted",
-        (true, false) => "is known; this is what is there now",
-        (false, true) => "adopted",
-        (false, false) => "was known; looked at it again",
+/// Formats the result of `discover`.
+pub fn discovered(discovery: &pb::DiscoverResponse, dry_run: bool, paint: Paint) -> String {
+    let outcome = match (dry_run, discovery.adopted) {
+        (true, true) => "would be added",
+        (true, false) => "is already known",
+        (false, true) => "added",
+        (false, false) => "rescanned",
     };
-    let name = paint.bold(cluster_name(&d.alias, &d.cluster));
-    let mut text = format!("cluster {name} {what}, {} members\n", d.members.len());
-    for member in &d.members {
+    let name = paint.bold(cluster_name(&discovery.alias, &discovery.cluster));
+    let mut text = format!("cluster {name} {outcome}, {} members\n", discovery.members.len());
+    for member in &discovery.members {
         let indent = "  ".repeat(member.depth.min(tree::DEPTH_MAX) as usize + 1);
         text.push_str(&format!("{indent}{} {}\n", member.address, paint.dim(&member.version)));
     }
-    for warning in &d.warnings {
+    for warning in &discovery.warnings {
         text.push_str(&format!("{} {warning}\n", paint.warn("warning:")));
     }
     text
 }
 
-/// The policy, key by key; what differs from the default says so.
+/// Formats the policy, and shows the default beside each value that differs from it.
 pub fn policy(document: &pb::PolicyDocument, verb: &PolicyVerb, paint: Paint) -> String {
     let (keys, only_changed): (&[String], bool) = match verb {
         PolicyVerb::Get { keys, changed, .. } => (keys, *changed),
@@ -149,34 +149,40 @@ pub fn cluster_policy(document: &pb::ClusterPolicyDocument, paint: Paint) -> Str
     )
 }
 
-/// Failures that were only observed.
+/// Formats the failures recorded in observe mode.
 pub fn observations(list: &[pb::Observation]) -> String {
-    let one = |o: &pb::Observation| {
-        let who = cluster_name(&o.alias, &o.cluster);
-        let would = match o.would_promote.as_str() {
-            "" => format!("would have promoted nobody: {}", o.why),
+    let format_one = |observation: &pb::Observation| {
+        let cluster = cluster_name(&observation.alias, &observation.cluster);
+        let decision = match observation.would_promote.as_str() {
+            "" => format!("would not have promoted any server: {}", observation.why),
             candidate => format!("would have promoted {candidate}"),
         };
-        let lost = if o.lost.is_empty() { String::new() } else { format!(", losing {}", o.lost) };
-        let then = match (o.ended, o.new_primary.as_str()) {
-            (false, _) => "nobody has done anything yet".to_owned(),
-            (true, "") => format!("the primary was back {} later", spoken(o.after_ms)),
-            (true, new) => format!("{new} was promoted by somebody else {} later", spoken(o.after_ms)),
+        let lost = if observation.lost.is_empty() {
+            String::new()
+        } else {
+            format!(", losing {}", observation.lost)
+        };
+        let outcome = match (observation.ended, observation.new_primary.as_str()) {
+            (false, _) => "the primary has not recovered or been replaced yet".to_owned(),
+            (true, "") => format!("the primary recovered {} later", spoken(observation.after_ms)),
+            (true, new) => {
+                format!("{new} was promoted outside Quorate {} later", spoken(observation.after_ms))
+            }
         };
         format!(
-            "{} {who}: {} of {}\n  {would}{lost}\n  {then}\n",
-            time(o.seen_unix_ms),
-            o.code,
-            o.old_primary
+            "{} {cluster}: {} of {}\n  {decision}{lost}\n  {outcome}\n",
+            time(observation.seen_unix_ms),
+            observation.code,
+            observation.old_primary
         )
     };
     match list {
-        [] => "nothing was observed\n".to_owned(),
-        list => list.iter().map(one).collect(),
+        [] => "no failures were recorded in observe mode\n".to_owned(),
+        list => list.iter().map(format_one).collect(),
     }
 }
 
-/// What people have set.
+/// Formats the settings that operators have made, one per line.
 pub fn settings(settings: &pb::Settings) -> String {
     let mut lines = Vec::new();
     let switch = settings.recoveries.clone().unwrap_or_default();
@@ -232,7 +238,7 @@ fn tag(name: &str, value: &str) -> String {
     if value.is_empty() { name.to_owned() } else { format!("{name}={value}") }
 }
 
-/// The tree of a cluster.
+/// Formats a cluster's topology.
 pub fn topology(cluster: &pb::Cluster, paint: Paint) -> String {
     tree::cluster(cluster, paint)
 }

@@ -1,11 +1,11 @@
-//! Colour, where it is wanted, and nothing else that steers a terminal.
+//! Terminal colours, and the escaping of all other control characters.
 
 use crate::model::words::is_plain;
 
-/// The codes of this brush.
+/// The SGR codes that [`Paint`] emits.
 const CODES: [&str; 6] = ["0", "1", "2", "31", "32", "33"];
 
-/// A brush that may be dry.
+/// Applies colours to text if the flag is set, and otherwise leaves text unchanged.
 #[derive(Debug, Clone, Copy)]
 pub struct Paint(pub bool);
 
@@ -14,32 +14,32 @@ impl Paint {
         if self.0 { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
     }
 
-    /// All well.
+    /// Green, for a healthy state.
     pub fn good(self, text: &str) -> String {
         self.with("32", text)
     }
 
-    /// Look at it.
+    /// Yellow, for a warning.
     pub fn warn(self, text: &str) -> String {
         self.with("33", text)
     }
 
-    /// Wrong.
+    /// Red, for a failure.
     pub fn bad(self, text: &str) -> String {
         self.with("31", text)
     }
 
-    /// The thing itself.
+    /// Bold, for the subject of a line.
     pub fn bold(self, text: &str) -> String {
         self.with("1", text)
     }
 
-    /// Beside the point.
+    /// Dim, for secondary details.
     pub fn dim(self, text: &str) -> String {
         self.with("2", text)
     }
 
-    /// By severity.
+    /// Colours `text` according to a problem's severity.
     pub fn severity(self, severity: &str, text: &str) -> String {
         match severity {
             "critical" => self.bad(text),
@@ -49,7 +49,7 @@ impl Paint {
     }
 }
 
-/// Columns a text takes, its colour left out.
+/// Returns the number of terminal columns that `text` occupies, ignoring colour codes.
 pub fn width(text: &str) -> usize {
     let mut width = 0;
     let mut escaped = false;
@@ -64,20 +64,21 @@ pub fn width(text: &str) -> usize {
     width
 }
 
-/// `text` as it may go to a terminal: what names, errors and comments from elsewhere bring to steer one is written out, as
-/// JSON writes it or as Rust does. Lines and the colours of this brush stay.
+/// Escapes control characters, so that names, errors and comments from elsewhere cannot manipulate the
+/// terminal. Uses JSON's escapes if `json` is set, and Rust's otherwise. Newlines are kept, and so are the
+/// colours of [`Paint`] in text output.
 pub fn harmless(text: &str, json: bool) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         let after = &rest[c.len_utf8()..];
-        let painted = CODES
+        let colour = CODES
             .iter()
             .find_map(|code| Some((code, after.strip_prefix('[')?.strip_prefix(code)?.strip_prefix('m')?)));
-        rest = match (c, painted) {
-            ('\x1b', Some((code, beyond))) if !json => {
+        rest = match (c, colour) {
+            ('\x1b', Some((code, remainder))) if !json => {
                 out.push_str(&format!("\x1b[{code}m"));
-                beyond
+                remainder
             }
             _ if c == '\n' || is_plain(c) => {
                 out.push(c);
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_colours_and_lines_reach_a_terminal() {
+    fn control_characters_other_than_colours_and_newlines_are_escaped() {
         let painted = format!("{} x\n{}", Paint(true).bad("dead"), Paint(true).bold("db1"));
         assert_eq!(harmless(&painted, false), painted);
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Recoveries, plans, explanations.
+//! Formats recoveries, plans and the output of `explain`.
 
 use std::collections::BTreeSet;
 
@@ -20,18 +20,20 @@ fn state(record: &pb::RecoveryRecord, paint: Paint) -> String {
     }
 }
 
-/// One that runs has none yet, unless it was given up.
-fn reason(r: &pb::RecoveryRecord) -> String {
-    match (r.state(), r.fence_unknown) {
-        (pb::RecoveryState::Running, true) => format!("fence unknown; being undone: {}", r.given_up),
-        (pb::RecoveryState::Running, false) if !r.given_up.is_empty() => {
-            format!("being undone: {}", r.given_up)
+/// Returns why a recovery ended. A running recovery has a reason only while it is being rolled back.
+fn reason(record: &pb::RecoveryRecord) -> String {
+    match (record.state(), record.fence_unknown) {
+        (pb::RecoveryState::Running, true) => {
+            format!("rolling back, fence outcome unknown: {}", record.given_up)
         }
-        _ => r.reason.clone(),
+        (pb::RecoveryState::Running, false) if !record.given_up.is_empty() => {
+            format!("rolling back: {}", record.given_up)
+        }
+        _ => record.reason.clone(),
     }
 }
 
-/// One a line, newest first.
+/// Formats a table of recoveries.
 pub fn list(records: &[pb::RecoveryRecord], paint: Paint) -> String {
     if records.is_empty() {
         return "no recoveries\n".into();
@@ -57,62 +59,67 @@ pub fn list(records: &[pb::RecoveryRecord], paint: Paint) -> String {
     )
 }
 
-/// One whole.
-pub fn whole(r: &pb::RecoveryRecord, paint: Paint) -> String {
+/// Formats one recovery in full.
+pub fn whole(record: &pb::RecoveryRecord, paint: Paint) -> String {
     let mut text = format!(
         "{} {} of {}: {} after {}\n",
-        kind_name(r.kind()),
-        paint.bold(&r.id.to_string()),
-        cluster_name(&r.alias, &r.cluster),
-        state(r, paint),
-        spoken(r.took_ms)
+        kind_name(record.kind()),
+        paint.bold(&record.id.to_string()),
+        cluster_name(&record.alias, &record.cluster),
+        state(record, paint),
+        spoken(record.took_ms)
     );
     let mut line = |label: &str, value: &str| {
         if !value.is_empty() {
             text.push_str(&format!("  {label:<13}{value}\n"));
         }
     };
-    line("primary", &format!("{} -> {}", r.old_primary, or_dash(&r.new_primary)));
-    line("code", &r.code);
-    line("started", &time(r.started_unix_ms));
-    line("requested by", &r.requested_by);
-    line("reason", &r.reason);
-    if r.state() == pb::RecoveryState::Running {
-        line("given up", &r.given_up);
+    line("primary", &format!("{} -> {}", record.old_primary, or_dash(&record.new_primary)));
+    line("code", &record.code);
+    line("started", &time(record.started_unix_ms));
+    line("requested by", &record.requested_by);
+    line("reason", &record.reason);
+    if record.state() == pb::RecoveryState::Running {
+        line("rolling back", &record.given_up);
     }
-    if r.fence_unknown {
-        let what =
-            format!("unknown: it may be read-only on {}, or become so when that answers", r.old_primary);
-        line("fence", &paint.bad(&what));
+    if record.fence_unknown {
+        let warning = format!(
+            "outcome unknown: {} may be read-only, or become read-only when it responds again",
+            record.old_primary
+        );
+        line("fence", &paint.bad(&warning));
     }
-    line("lost", if r.lost.is_empty() { "nothing known" } else { &r.lost });
-    if !r.unprotected.is_empty() {
-        line("unprotected", &paint.bad(&r.unprotected));
+    line("lost", if record.lost.is_empty() { "nothing known" } else { &record.lost });
+    if !record.unprotected.is_empty() {
+        line("unprotected", &paint.bad(&record.unprotected));
     }
-    if let Some(ack) = &r.acknowledged {
+    if let Some(ack) = &record.acknowledged {
         line("acknowledged", &format!("by {}: {}", ack.by, ack.comment));
     }
-    for left in &r.left_behind {
+    for left in &record.left_behind {
         line("left behind", &format!("{}: {}", left.address, left.why));
     }
-    for witness in &r.evidence {
+    for witness in &record.evidence {
         line("evidence", &node_line(witness));
     }
-    text.push_str(&candidates(&r.considered, paint));
-    if !r.steps.is_empty() {
-        let row = |s: &pb::StepRecord| {
-            let outcome =
-                if s.outcome.starts_with("done") { s.outcome.clone() } else { paint.bad(&s.outcome) };
+    text.push_str(&candidates(&record.considered, paint));
+    if !record.steps.is_empty() {
+        let row = |step: &pb::StepRecord| {
+            let outcome = if step.outcome.starts_with("done") {
+                step.outcome.clone()
+            } else {
+                paint.bad(&step.outcome)
+            };
             vec![
-                format!("  +{} ms", s.at_ms),
-                s.step.clone(),
-                s.server.clone(),
-                s.node.to_string(),
-                format!("{} ms", s.took_ms),
+                format!("  +{} ms", step.at_ms),
+                step.step.clone(),
+                step.server.clone(),
+                step.node.to_string(),
+                format!("{} ms", step.took_ms),
                 outcome,
             ]
         };
-        let rows: Vec<Vec<String>> = r.steps.iter().map(row).collect();
+        let rows: Vec<Vec<String>> = record.steps.iter().map(row).collect();
         text.push_str(&table(&["  AT", "STEP", "SERVER", "NODE", "TOOK", "OUTCOME"], &rows));
     }
     text
@@ -126,21 +133,24 @@ fn candidates(considered: &[pb::Considered], paint: Paint) -> String {
     considered.iter().map(line).collect()
 }
 
-fn node_line(w: &pb::Witness) -> String {
-    let age = w.age_ms.map(|ms| format!(", {ms} ms old")).unwrap_or_default();
-    let hard = if w.hard { ", hard" } else { "" };
-    let role = if w.voter { "" } else { " (learner)" };
-    let not_counted =
-        if w.not_counted.is_empty() { String::new() } else { format!(" [not counted: {}]", w.not_counted) };
-    if w.finding.is_empty() {
-        return format!("node {}{role} has given no verdict", w.node);
+fn node_line(verdict: &pb::Witness) -> String {
+    let age = verdict.age_ms.map(|ms| format!(", {ms} ms old")).unwrap_or_default();
+    let hard = if verdict.hard { ", hard evidence" } else { "" };
+    let role = if verdict.voter { "" } else { " (learner)" };
+    let not_counted = if verdict.not_counted.is_empty() {
+        String::new()
+    } else {
+        format!(" [not counted: {}]", verdict.not_counted)
+    };
+    if verdict.finding.is_empty() {
+        return format!("node {}{role} has not reported a verdict", verdict.node);
     }
-    let finding = &w.finding;
-    let text = if w.text.is_empty() { String::new() } else { format!(": {}", w.text) };
-    format!("node {}{role} says {finding}{hard}{age}{text}{not_counted}", w.node)
+    let finding = &verdict.finding;
+    let text = if verdict.text.is_empty() { String::new() } else { format!(": {}", verdict.text) };
+    format!("node {}{role} reports {finding}{hard}{age}{text}{not_counted}", verdict.node)
 }
 
-/// What would happen.
+/// Formats the plan of a failover or switchover.
 pub fn plan(plan: &pb::Plan, paint: Paint) -> String {
     let name = cluster_name(&plan.alias, &plan.cluster);
     let mut text = match plan.kind() {
@@ -173,89 +183,94 @@ pub fn plan(plan: &pb::Plan, paint: Paint) -> String {
     };
     let rows: Vec<Vec<String>> = plan.steps.iter().map(row).collect();
     if !rows.is_empty() {
-        text.push_str(&table(&["  STAGE", "", "STEP", "SERVER", "WHAT"], &rows));
+        text.push_str(&table(&["  STAGE", "PURPOSE", "STEP", "SERVER", "ACTION"], &rows));
     }
     text
 }
 
-/// Nodes by servers, and each replica by its source.
-fn reach(all: &[pb::Reach], paint: Paint) -> String {
-    let nodes: BTreeSet<u64> = all.iter().flat_map(|one| &one.nodes).map(|by| by.node).collect();
+/// Formats a table of which nodes reach each server, and whether each replica is connected to its source.
+fn reach(servers: &[pb::Reach], paint: Paint) -> String {
+    let nodes: BTreeSet<u64> =
+        servers.iter().flat_map(|entry| &entry.nodes).map(|probe| probe.node).collect();
     if nodes.is_empty() {
         return String::new();
     }
-    let row = |one: &pb::Reach| {
-        let of_node = |node: &u64| match one.nodes.iter().find(|by| by.node == *node) {
-            Some(by) if by.answers => paint.good("yes"),
-            Some(by) => paint.bad(in_short(&by.how)),
+    let row = |entry: &pb::Reach| {
+        let node_cell = |node: &u64| match entry.nodes.iter().find(|probe| probe.node == *node) {
+            Some(probe) if probe.answers => paint.good("yes"),
+            Some(probe) => paint.bad(in_short(&probe.how)),
             None => "?".to_owned(),
         };
-        let source = match (one.source.as_str(), one.receiver.as_str()) {
+        let source = match (entry.source.as_str(), entry.receiver.as_str()) {
             ("", _) => "-".to_owned(),
             (source, "running") => source.to_owned(),
             (source, "") => format!("{source}: ?"),
             (source, other) => format!("{source}: {}", paint.bad(other)),
         };
-        let server = format!("  {}", one.server);
-        [server].into_iter().chain(nodes.iter().map(of_node)).chain([source]).collect::<Vec<_>>()
+        let server = format!("  {}", entry.server);
+        [server].into_iter().chain(nodes.iter().map(node_cell)).chain([source]).collect::<Vec<_>>()
     };
-    let rows: Vec<Vec<String>> = all.iter().map(row).collect();
+    let rows: Vec<Vec<String>> = servers.iter().map(row).collect();
     let names: Vec<String> = nodes.iter().map(|node| format!("NODE {node}")).collect();
     let head: Vec<&str> =
-        ["  SERVER"].into_iter().chain(names.iter().map(String::as_str)).chain(["ITS SOURCE"]).collect();
-    format!("\nwho reaches whom\n{}", table(&head, &rows))
+        ["  SERVER"].into_iter().chain(names.iter().map(String::as_str)).chain(["SOURCE"]).collect();
+    format!("\nreachability\n{}", table(&head, &rows))
 }
 
-/// How an attempt ended, in one word.
-fn in_short(how: &str) -> &'static str {
-    let words = [
+/// Shortens the description of a failed probe to one word for a table cell.
+fn in_short(description: &str) -> &'static str {
+    let labels = [
         ("connection refused", "refused"),
         ("silent", "silent"),
         ("connection closed", "closed"),
         ("login failed", "login"),
         ("too many connections", "full"),
         ("shutting down", "stopping"),
-        ("another server", "stranger"),
+        ("another server", "wrong-id"),
         ("not asked", "?"),
     ];
-    words.iter().find(|(long, _)| how.contains(long)).map_or("no", |(_, short)| short)
+    labels.iter().find(|(long, _)| description.contains(long)).map_or("no", |(_, short)| short)
 }
 
-/// Who saw what, whether it is agreed, what stands against it, what would happen.
-pub fn explain(e: &pb::ExplainResponse, paint: Paint) -> String {
-    let name = paint.bold(cluster_name(&e.alias, &e.cluster));
-    let primary = if e.primary.is_empty() { "unclear" } else { &e.primary };
-    let mut text = format!("{name}: primary {primary}, epoch {}\n\nwho saw what\n", e.primary_epoch);
-    for witness in &e.witnesses {
-        text.push_str(&format!("  {}\n", node_line(witness)));
-        for sign in &witness.replicas {
-            text.push_str(&format!("    {} {}\n", sign.address, sign.sign));
+/// Formats the nodes' verdicts, whether a quorum agrees, what prevents a recovery, and the failover plan.
+pub fn explain(explanation: &pb::ExplainResponse, paint: Paint) -> String {
+    let name = paint.bold(cluster_name(&explanation.alias, &explanation.cluster));
+    let primary = if explanation.primary.is_empty() { "unknown" } else { &explanation.primary };
+    let mut text = format!("{name}: primary {primary}, epoch {}\n\nverdicts\n", explanation.primary_epoch);
+    for verdict in &explanation.witnesses {
+        text.push_str(&format!("  {}\n", node_line(verdict)));
+        for replica in &verdict.replicas {
+            text.push_str(&format!("    {} {}\n", replica.address, replica.sign));
         }
     }
-    text.push_str(&reach(&e.reach, paint));
-    let agreement = e.agreement.clone().unwrap_or_default();
-    let agreed = if agreement.agreed { paint.bad("agreed") } else { paint.good("no failure agreed") };
+    text.push_str(&reach(&explanation.reach, paint));
+    let agreement = explanation.agreement.clone().unwrap_or_default();
+    let agreed = if agreement.agreed {
+        paint.bad("a quorum agrees on a failure")
+    } else {
+        paint.good("no quorum for a failure")
+    };
     text.push_str(&format!("\nagreement\n  {agreed}: {}\n", agreement.text));
-    text.push_str("\nwhat stands against an automatic recovery\n");
-    if e.against.is_empty() && e.recovery.is_none() {
-        text.push_str("  nothing\n");
+    text.push_str("\nobstacles to an automatic recovery\n");
+    if explanation.against.is_empty() && explanation.recovery.is_none() {
+        text.push_str("  none\n");
     }
-    if let Some(id) = e.recovery {
+    if let Some(id) = explanation.recovery {
         text.push_str(&format!("  recovery {id} is running\n"));
     }
-    for refusal in &e.against {
+    for refusal in &explanation.against {
         text.push_str(&format!("  {} ({})\n", refusal.text, refusal.reason));
     }
-    for order in &e.orders {
+    for order in &explanation.orders {
         let since =
             if order.recovery == 0 { String::new() } else { format!(" since recovery {}", order.recovery) };
         let (id, server, stage, what) = (order.id, &order.server, &order.stage, &order.text);
-        text.push_str(&format!("\nstanding order {id}{since}\n  {server} {stage}: {what}\n"));
+        text.push_str(&format!("\npending fence and rejoin {id}{since}\n  {server} {stage}: {what}\n"));
     }
     text.push('\n');
-    match (&e.plan, &e.plan_refusal) {
-        (Some(would), _) => text.push_str(&plan(would, paint)),
-        (None, Some(why)) => text.push_str(&format!("what would happen cannot be said: {}\n", why.text)),
+    match (&explanation.plan, &explanation.plan_refusal) {
+        (Some(failover_plan), _) => text.push_str(&plan(failover_plan, paint)),
+        (None, Some(why)) => text.push_str(&format!("no failover plan is available: {}\n", why.text)),
         (None, None) => {}
     }
     text

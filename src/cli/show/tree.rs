@@ -1,4 +1,4 @@
-//! A cluster as a tree.
+//! Formats a cluster as a tree. Scripts parse these lines, so their format is stable.
 //!
 //! ```text
 //! db1:3306     [0s,ok,8.4.2,rw,ROW,>>,GTID]
@@ -10,10 +10,10 @@
 use super::{cluster_name, fit, paint::Paint};
 use crate::{cli::duration::spoken, proto::v1 as pb};
 
-/// Deepest indentation.
+/// The deepest level that is still indented further.
 pub const DEPTH_MAX: u32 = 100;
 
-/// The tree with its head and what stands beside it.
+/// Formats a summary line, the tree, and the cluster's problems and cooldowns.
 pub fn cluster(cluster: &pb::Cluster, paint: Paint) -> String {
     let mut text = head(cluster, paint);
     text.push_str(&members(&cluster.members, paint));
@@ -23,7 +23,8 @@ pub fn cluster(cluster: &pb::Cluster, paint: Paint) -> String {
     }
     for block in &cluster.blocks {
         let line = format!(
-            "blocked: no automatic recovery for another {}, since recovery {}; `quorate ack {} --comment ...` lifts it",
+            "blocked: automatic recovery resumes in {} (cooldown after recovery {}); to end it now: \
+             `quorate ack {} --comment ...`",
             spoken(block.left_ms),
             block.recovery,
             block.recovery
@@ -55,7 +56,7 @@ fn head(cluster: &pb::Cluster, paint: Paint) -> String {
     format!("{name} ({}), primary epoch {epoch}, {durable}{running}\n", cluster.flavor)
 }
 
-/// The tree alone.
+/// Formats only the tree.
 pub fn members(members: &[pb::Member], paint: Paint) -> String {
     let line = |member: &pb::Member| {
         let plain = |text: String| text.replace(fit::MARKS, " ");
@@ -86,7 +87,7 @@ fn fields(member: &pb::Member, paint: Paint) -> String {
     let mut fields = vec![lag(member), status, member.version.clone()];
     match &member.live {
         Some(live) if live.fresh => fields.extend(live_fields(member, live, paint)),
-        // What it was when it last answered says nothing of now.
+        // Values from an old probe may no longer be true.
         _ => fields.extend(["?".to_owned(), "?".to_owned()]),
     }
     fields.extend(extras(member, paint));
@@ -126,7 +127,7 @@ fn live_fields(member: &pb::Member, live: &pb::Live, paint: Paint) -> Vec<String
         let errant = !live.gtid_ahead.is_empty();
         fields.push(if errant { paint.bad("GTID:errant") } else { "GTID".into() });
     }
-    // One that was just promoted was last seen as a replica.
+    // A server that was just promoted still has a receiver in its last probe, but was read-only then.
     if member.role() == pb::Role::Primary && live.writable && !live.receiver.is_empty() {
         fields.push("co-primary".into());
     }

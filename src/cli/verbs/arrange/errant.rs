@@ -1,4 +1,5 @@
-//! Transactions that stand on one server only: who wrote them, when, and into which tables.
+//! `quorate errant`: lists the transactions that a server has and the primary lacks, with their origin, time
+//! and tables.
 
 use serde_json::{Value, json};
 
@@ -13,28 +14,29 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// Shows them.
+/// Prints the errant transactions of one server, or of every server in a cluster.
 pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result<(), CliError> {
     let request = pb::GetClusterRequest { cluster: target.clone(), stale: session.stale };
     let cluster = ask!(session, topology, get_cluster, request)?;
-    let asked = cluster.members.iter().any(|member| member.address == target);
-    let mut all = Vec::new();
-    for member in cluster.members.iter().filter(|member| !asked || member.address == target) {
+    let is_single_server = cluster.members.iter().any(|member| member.address == target);
+    let mut results = Vec::new();
+    for member in cluster.members.iter().filter(|member| !is_single_server || member.address == target) {
         let ahead = member.live.as_ref().map(|live| live.gtid_ahead.clone());
         let details = match ahead.as_deref() {
             None => None,
-            // What was seen a moment ago; of the one that was asked for it is read now.
-            Some("") if !asked => None,
+            // When listing a whole cluster, trust the last probe. A server that was named is always read
+            // again.
+            Some("") if !is_single_server => None,
             Some(_) => {
                 let request = pb::ListErrantRequest { server: member.address.clone(), stale: session.stale };
                 Some(ask!(session, client, list_errant, request)?)
             }
         };
-        all.push((member, ahead, details));
+        results.push((member, ahead, details));
     }
     out.print(
         || {
-            let one = |(member, ahead, details): &(
+            let server_json = |(member, ahead, details): &(
                 &pb::Member,
                 Option<String>,
                 Option<pb::ListErrantResponse>,
@@ -47,20 +49,21 @@ pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result
                     "unread": details.as_ref().map(|details| &details.unread).filter(|why| !why.is_empty()),
                 })
             };
-            all.iter().map(one).collect::<Vec<_>>().into()
+            results.iter().map(server_json).collect::<Vec<_>>().into()
         },
         |paint| {
-            all.iter()
+            results
+                .iter()
                 .map(|(member, ahead, details)| text(member, ahead.as_deref(), details.as_ref(), paint))
                 .collect()
         },
     )
 }
 
-fn transaction(one: &pb::list_errant_response::Transaction) -> Value {
+fn transaction(errant: &pb::list_errant_response::Transaction) -> Value {
     json!({
-        "gtid": one.gtid, "time_unix_ms": one.time_unix_ms, "server_id": one.server_id, "written_on": one.written_on,
-        "connection": one.connection, "tables": one.tables, "statement": one.statement,
+        "gtid": errant.gtid, "time_unix_ms": errant.time_unix_ms, "server_id": errant.server_id, "written_on": errant.written_on,
+        "connection": errant.connection, "tables": errant.tables, "statement": errant.statement,
     })
 }
 
@@ -73,8 +76,8 @@ fn text(
     let name = &member.address;
     let Some(details) = details.filter(|details| !details.set.is_empty()) else {
         return match ahead {
-            None => format!("{name}: not known, it does not answer\n"),
-            Some(_) => format!("{name}: nothing\n"),
+            None => format!("{name}: unknown, the server is not responding\n"),
+            Some(_) => format!("{name}: no errant transactions\n"),
         };
     };
     let mut text = format!("{name}: {}\n", paint.bad(&details.set));
@@ -84,20 +87,20 @@ fn text(
     if details.transactions.is_empty() {
         return text;
     }
-    let row = |one: &pb::list_errant_response::Transaction| {
-        let who = if one.written_on.is_empty() {
-            format!("server_id {}", one.server_id)
+    let row = |errant: &pb::list_errant_response::Transaction| {
+        let origin = if errant.written_on.is_empty() {
+            format!("server_id {}", errant.server_id)
         } else {
-            one.written_on.clone()
+            errant.written_on.clone()
         };
-        let connection = if one.connection == 0 { String::new() } else { one.connection.to_string() };
+        let connection = if errant.connection == 0 { String::new() } else { errant.connection.to_string() };
         vec![
-            format!("  {}", one.gtid),
-            time(one.time_unix_ms),
-            who,
+            format!("  {}", errant.gtid),
+            time(errant.time_unix_ms),
+            origin,
             or_dash(&connection).to_owned(),
-            or_dash(&one.tables.join(", ")).to_owned(),
-            one.statement.clone(),
+            or_dash(&errant.tables.join(", ")).to_owned(),
+            errant.statement.clone(),
         ]
     };
     let rows: Vec<Vec<String>> = details.transactions.iter().map(row).collect();

@@ -1,4 +1,4 @@
-//! Operations for people.
+//! Formats operations as text.
 
 use crate::{
     cli::{
@@ -16,37 +16,46 @@ fn state(operation: &pb::Operation, paint: Paint) -> String {
     }
 }
 
-/// One a line, newest first.
+/// Formats a table of operations.
 pub fn list(operations: &[pb::Operation], paint: Paint) -> String {
     if operations.is_empty() {
         return "no operations\n".into();
     }
-    let row = |o: &pb::Operation| {
+    let row = |operation: &pb::Operation| {
         vec![
-            o.id.to_string(),
-            time(o.started_unix_ms),
-            cluster_name(&o.alias, &o.cluster).to_owned(),
-            state(o, paint),
-            spoken(o.took_ms),
-            o.requested_by.clone(),
-            match o.why.as_str() {
-                "" => o.wish.clone(),
-                why => format!("{}: {why}", o.wish),
+            operation.id.to_string(),
+            time(operation.started_unix_ms),
+            cluster_name(&operation.alias, &operation.cluster).to_owned(),
+            state(operation, paint),
+            spoken(operation.took_ms),
+            operation.requested_by.clone(),
+            match operation.why.as_str() {
+                "" => operation.wish.clone(),
+                why => format!("{}: {why}", operation.wish),
             },
         ]
     };
     let rows: Vec<Vec<String>> = operations.iter().map(row).collect();
-    table(&["ID", "STARTED (UTC)", "CLUSTER", "STATE", "TOOK", "BY", "WISH"], &rows)
+    table(&["ID", "STARTED (UTC)", "CLUSTER", "STATE", "TOOK", "BY", "REQUEST"], &rows)
 }
 
-/// One whole: as planned, or as it went.
-pub fn whole(o: &pb::Operation, paint: Paint) -> String {
-    if o.jobs.is_empty() {
-        return format!("{}: nothing to do, it is so already\n", o.wish);
+/// Formats one operation in full: its plan if it has not started, and otherwise its result.
+pub fn whole(operation: &pb::Operation, paint: Paint) -> String {
+    if operation.jobs.is_empty() {
+        return format!("{}: nothing to do, this is already the case\n", operation.wish);
     }
-    let mut text = match o.id {
-        0 => format!("{}: {} would do:\n", cluster_name(&o.alias, &o.cluster), o.wish),
-        id => format!("operation {id}: {}: {} after {}\n", o.wish, state(o, paint), spoken(o.took_ms)),
+    let mut text = match operation.id {
+        0 => format!(
+            "{}: plan for \"{}\"; nothing has been changed\n",
+            cluster_name(&operation.alias, &operation.cluster),
+            operation.wish
+        ),
+        id => format!(
+            "operation {id}: {}: {} after {}\n",
+            operation.wish,
+            state(operation, paint),
+            spoken(operation.took_ms)
+        ),
     };
     let row = |job: &pb::operation::Job| {
         let change = match job.to.as_str() {
@@ -56,16 +65,16 @@ pub fn whole(o: &pb::Operation, paint: Paint) -> String {
         };
         vec![format!("  {}", job.stage), job.server.clone(), change]
     };
-    if o.id == 0 || o.state != "done" || o.jobs.len() <= 20 {
-        let rows: Vec<Vec<String>> = o.jobs.iter().map(row).collect();
+    if operation.id == 0 || operation.state != "done" || operation.jobs.len() <= 20 {
+        let rows: Vec<Vec<String>> = operation.jobs.iter().map(row).collect();
         text.push_str(&table(&["  STAGE", "SERVER", "CHANGE"], &rows));
     }
-    o.notes.iter().for_each(|note| text.push_str(&format!("{}: {note}\n", paint.warn("note"))));
-    if !o.why.is_empty() {
-        text.push_str(&format!("given up: {}\n", o.why));
+    operation.notes.iter().for_each(|note| text.push_str(&format!("{}: {note}\n", paint.warn("note"))));
+    if !operation.why.is_empty() {
+        text.push_str(&format!("aborted: {}\n", operation.why));
     }
-    for left in &o.left {
-        text.push_str(&paint.bad(&format!("{} is not as it was: {}\n", left.server, left.why)));
+    for left in &operation.left {
+        text.push_str(&paint.bad(&format!("{} could not be restored: {}\n", left.server, left.why)));
     }
     text
 }

@@ -1,4 +1,5 @@
-//! A tree as people write it: a server a line, each below its source and further in, as `quorate topology` prints it.
+//! Parses and edits the topology trees of `quorate arrange`. As in the output of `quorate topology`, each
+//! server has a line, below its source and indented further.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,57 +15,57 @@ use crate::{
 };
 
 const HELP: &str = "\
-# Move lines and change how far in they stand: each server replicates from the next one above it that stands further out.
-# What stands in [] is not read. Who is not named stays where it is. An empty file changes nothing.
+# Move and indent the lines: each server replicates from the nearest line above
+# it that is indented less. Text in [] is ignored. Servers that are not listed
+# stay where they are. An empty file changes nothing.
 ";
 
-/// The edges of a tree. What stands around it is left out; a line in it that names no server is an error: whoever stands below that
-/// one would get another source.
+/// Parses a tree into its replication edges. Text around the tree is ignored. A line inside the tree that is
+/// not a server is an error, because skipping it would give the servers below it the wrong source.
 pub fn edges(text: &str) -> Result<Vec<Edge>, String> {
     let mut above: Vec<(usize, &str)> = Vec::new();
     let (mut edges, mut names, mut indent) = (Vec::new(), BTreeSet::new(), None);
     let text = text.replace("\r\n", "\n");
     for (number, line) in text.split(['\n', '\r']).enumerate() {
-        let wrong = |why: String| format!("line {}: {why}", number + 1);
-        let Some(Line { front, signed, name }) = Line::read(line).map_err(wrong)? else { continue };
+        let at_line = |why: String| format!("line {}: {why}", number + 1);
+        let Some(Line { front, signed, name }) = Line::read(line).map_err(at_line)? else { continue };
         let is_tab = |c: char| c == '\t';
         if front.chars().any(|c| *indent.get_or_insert(is_tab(c)) != is_tab(c)) {
-            return Err(wrong(
-                "tabs and spaces are mixed, so how far in it stands is not clear: use one of them".into(),
-            ));
+            return Err(at_line("the indentation mixes tabs and spaces; use only one of them".into()));
         }
         if !names.insert(name) {
-            return Err(wrong(format!("{name} stands there twice")));
+            return Err(at_line(format!("{name} is listed twice")));
         }
-        // The sign stands where the name of a line without one would.
+        // A sign counts as one more column of indentation, so that `+ db2` is below an unindented `db1`.
         let depth = front.chars().count() + usize::from(signed);
         above.retain(|(other, _)| *other < depth);
         edges.extend(above.last().map(|(_, source)| Edge { server: name.into(), source: (*source).into() }));
         above.push((depth, name));
     }
     match edges.is_empty() {
-        true => Err("there is no tree in it: nobody stands below anybody".into()),
+        true => Err("no tree was found: no server is indented below another".into()),
         false => Ok(edges),
     }
 }
 
 /// A line that names a server.
 struct Line<'a> {
-    /// The blanks before it.
+    /// The line's leading whitespace.
     front: &'a str,
     signed: bool,
     name: &'a str,
 }
 
 impl<'a> Line<'a> {
-    /// `None`: a remark, a heading, a problem's sentence.
+    /// Parses a line. Returns `None` for a comment, a heading or a problem's description.
     fn read(line: &'a str) -> Result<Option<Self>, String> {
         let (front, rest) = line.split_at(line.len() - line.trim_start().len());
         let unsigned = rest.trim_start_matches(['+', '-']);
         let (signed, rest) = (unsigned.len() < rest.len(), unsigned.trim_start());
-        // An IPv6 address begins with a bracket of its own.
-        let own = rest.find("]:").filter(|_| rest.starts_with('[')).unwrap_or(0);
-        let name = rest[..rest[own..].find(['[', '#', '<']).map_or(rest.len(), |end| own + end)].trim_end();
+        // The brackets of an IPv6 address do not start the ignored `[...]` part.
+        let ipv6_end = rest.find("]:").filter(|_| rest.starts_with('[')).unwrap_or(0);
+        let name = rest[..rest[ipv6_end..].find(['[', '#', '<']).map_or(rest.len(), |end| ipv6_end + end)]
+            .trim_end();
         match name.parse::<Address>() {
             Ok(_) => Ok(Some(Self { front, signed, name })),
             Err(_) if name.is_empty() => Ok(None),
@@ -74,13 +75,13 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Whether these are words about the tree, or the rest of a line that a terminal folded.
-fn is_prose(text: &str, is_at_the_margin: bool) -> bool {
+/// Returns whether the text is a sentence printed with the tree, or the remainder of a line that was wrapped.
+fn is_prose(text: &str, is_unindented: bool) -> bool {
     let first = text.split_once(char::is_whitespace).map(|(first, _)| first);
-    text.ends_with(']') || first.is_some_and(|first| is_at_the_margin || first.parse::<Address>().is_err())
+    text.ends_with(']') || first.is_some_and(|first| is_unindented || first.parse::<Address>().is_err())
 }
 
-/// A file, or the standard input.
+/// Reads a file, or standard input for `-`.
 pub fn read(file: &str) -> Result<String, CliError> {
     let mut bytes = Vec::new();
     let read = match file {
@@ -91,31 +92,32 @@ pub fn read(file: &str) -> Result<String, CliError> {
     Ok(as_text(bytes))
 }
 
-/// However an editor saved it. Names of servers are ASCII: a remark in another encoding does no harm.
+/// Decodes a file in any encoding that an editor may use. Server names are ASCII, so invalid bytes in a
+/// comment are harmless.
 fn as_text(bytes: Vec<u8>) -> String {
     String::from_utf8_lossy(&pem::plain(bytes)).into_owned()
 }
 
-/// The tree of now, as somebody changed it in his editor.
+/// Opens the current tree in the user's editor and returns the edited text.
 pub fn edited(cluster: &pb::Cluster) -> Result<String, CliError> {
     let tree = show::tree::members(&cluster.members, show::paint::Paint(false));
     let file = std::env::temp_dir().join(format!("quorate-{}.tree", uuid::Uuid::new_v4()));
     let failed = |what: &str, error: std::io::Error| CliError::local(format!("{what}: {error}"));
     std::fs::write(&file, format!("{HELP}{}", show::fit::fit(&tree, None)))
-        .map_err(|error| failed("the tree cannot be written", error))?;
+        .map_err(|error| failed("cannot write the tree to a temporary file", error))?;
     let editor = ["VISUAL", "EDITOR"].into_iter().find_map(|name| std::env::var(name).ok());
     let editor = editor.unwrap_or_else(|| "vi".into());
-    // It may have arguments of its own.
+    // Run it through a shell, because the variable may contain arguments.
     let status = Command::new("sh").arg("-c").arg(format!("{editor} \"$1\"")).arg("sh").arg(&file).status();
     let text = std::fs::read(&file).map(as_text);
     let _ = std::fs::remove_file(&file);
-    match status.map_err(|error| failed("no editor could be started", error))?.success() {
-        true => text.map_err(|error| failed("the tree cannot be read again", error)),
-        false => Err(CliError::local(format!("`{editor}` failed; nothing was done"))),
+    match status.map_err(|error| failed("cannot start the editor", error))?.success() {
+        true => text.map_err(|error| failed("cannot read the edited tree", error)),
+        false => Err(CliError::local(format!("`{editor}` failed; nothing was changed"))),
     }
 }
 
-/// The tree as it would be, with whom each moved server follows now.
+/// Formats the tree as it will be after the operation, with the current source of each server that moves.
 pub fn after(cluster: &pb::Cluster, planned: &pb::Operation) -> String {
     let moved: BTreeMap<&str, &pb::operation::Job> =
         planned.jobs.iter().filter(|job| !job.to.is_empty()).map(|job| (job.server.as_str(), job)).collect();
@@ -127,20 +129,20 @@ pub fn after(cluster: &pb::Cluster, planned: &pb::Operation) -> String {
     let mut text = String::new();
     let mut next: Vec<(usize, &str)> = roots(&below);
     while let Some((depth, server)) = next.pop() {
-        let place = if depth == 0 { String::new() } else { format!("{}+ ", "  ".repeat(depth - 1)) };
+        let prefix = if depth == 0 { String::new() } else { format!("{}+ ", "  ".repeat(depth - 1)) };
         let change = match moved.get(server).map(|job| job.from.as_str()) {
             None => String::new(),
-            Some("") => "   <- followed nobody".to_owned(),
-            Some(from) => format!("   <- followed {from}"),
+            Some("") => "   <- had no source".to_owned(),
+            Some(from) => format!("   <- was below {from}"),
         };
-        text.push_str(&format!("{place}{server}{change}\n"));
+        text.push_str(&format!("{prefix}{server}{change}\n"));
         let replicas = below.get(server).into_iter().flatten().rev();
         next.extend(replicas.map(|replica| (depth + 1, *replica)));
     }
     text
 }
 
-/// Those who follow nobody, or somebody outside; the first last.
+/// Returns the servers that have no source in the cluster, in reverse order for use as a stack.
 fn roots<'a>(below: &BTreeMap<&'a str, Vec<&'a str>>) -> Vec<(usize, &'a str)> {
     let is_member = |name: &str| below.values().flatten().any(|server| *server == name);
     let tops = below.iter().filter(|(source, _)| !is_member(source)).flat_map(|(_, servers)| servers);
@@ -152,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_wished_tree_shows_who_moved() {
+    fn the_planned_tree_marks_moved_servers() {
         let member = |address: &str, source: &str| pb::Member {
             address: address.into(),
             source: source.into(),
@@ -168,7 +170,7 @@ mod tests {
         let jobs = vec![job("c:1", "a:1", "b:1"), job("d:1", "", "c:1")];
         let cluster = pb::Cluster { members, ..Default::default() };
         let planned = pb::Operation { jobs, ..Default::default() };
-        let expected = "a:1\n+ b:1\n  + c:1   <- followed a:1\n    + d:1   <- followed nobody\n";
+        let expected = "a:1\n+ b:1\n  + c:1   <- was below a:1\n    + d:1   <- had no source\n";
         assert_eq!(after(&cluster, &planned), expected);
     }
 
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_printed_tree_is_read_with_all_that_stands_around_it() {
+    fn the_full_output_of_topology_is_parsed() {
         let text = "orders (mysql), primary epoch 1, asynchronous\n\
                     db1:3306     [0s,ok,8.4.2,rw,ROW,>>,GTID]\n\
                     + db2:3306   [0s,ok,8.4.2,ro,ROW,>>,GTID]\n\
@@ -186,18 +188,18 @@ mod tests {
                     replica_not_replicating: db3:3306 does not replicate\n";
         let edge = |a: &str, b: &str| (format!("db{a}:3306"), format!("db{b}:3306"));
         assert_eq!(read(text), Ok(vec![edge("2", "1"), edge("3", "2"), edge("4", "1")]));
-        // As a person writes it, without signs.
+        // A handwritten tree has no signs.
         assert_eq!(read("db1:3306\n  db2:3306\n    db3:3306\n"), Ok(vec![edge("2", "1"), edge("3", "2")]));
     }
 
     #[test]
-    fn what_makes_no_tree_is_refused_by_name() {
+    fn an_invalid_tree_is_rejected_with_its_line() {
         for (text, why) in [
             ("db1:3306\n+ db2:3306\n+ db2:3306\n", "twice"),
             ("db1:3306\n+ db 2\n", "line 2"),
             ("db1:3306\n  db2\n    db3:3306\n", "line 2"),
             ("db1\n+ db2:3306\n  + db3:3306\n", "line 1"),
-            ("db1:3306\n    db2:3306\n\tdb3:3306\n", "line 3: tabs and spaces"),
+            ("db1:3306\n    db2:3306\n\tdb3:3306\n", "line 3: the indentation mixes tabs and spaces"),
             ("db1:3306\n+ db2:3306\n  + db1:3306\n", "twice"),
             ("", "no tree"),
         ] {
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_means_the_same_however_it_was_saved() {
+    fn encodings_and_line_endings_do_not_change_a_tree() {
         let plain = "[::1]:3306 [0s,ok]\n+ db2:3306 [0s,ok]\n  + db3:3306 # Zürich\n";
         let wanted = read(plain).unwrap();
         assert_eq!(wanted[0], ("db2:3306".to_owned(), "[::1]:3306".to_owned()));
