@@ -1,4 +1,5 @@
-//! The one binary: the daemon (`serve`), the rescue of a stopped node, and the client commands.
+//! The `quorate` binary: the daemon (`serve`), the proxy, disaster recovery of a stopped node, and the client
+//! subcommands.
 #![forbid(unsafe_code)]
 
 use std::{future::Future, io::IsTerminal, path::Path, process::ExitCode};
@@ -10,14 +11,15 @@ use quorate::{
     server::{self, journal::Journal, rescue::Rescued},
 };
 
-/// A node waits nearly all the time. A second worker is woken to look for work at every event, and finds none: that
-/// was about a sixth of the CPU. What blocks (disk, names) runs on threads of its own.
+/// The number of Tokio worker threads. A node is idle nearly all the time, and a second worker would be woken
+/// at every event only to find no work, which costs about a sixth of the CPU time. Blocking work (disk, DNS)
+/// runs on separate threads.
 const WORKERS: usize = 1;
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
-    let other_name = cli::orchestrator::is_called(arguments.next().as_ref());
-    let cli = if other_name { None } else { Some(cli::parse()) };
+    let is_orchestrator = cli::orchestrator::is_called(arguments.next().as_ref());
+    let cli = if is_orchestrator { None } else { Some(cli::parse()) };
     let json = cli.as_ref().is_some_and(|cli| cli.json);
     let runtime =
         match tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build() {
@@ -25,7 +27,7 @@ fn main() -> ExitCode {
             Err(error) => return cli::report(&CliError::local(format!("cannot start: {error}")), json),
         };
     let Some(cli) = cli else { return runtime.block_on(cli::orchestrator::run(arguments)) };
-    let done = runtime.block_on(async {
+    let result = runtime.block_on(async {
         match &cli.verb {
             Verb::Serve { config, check: true, .. } => check(config, json),
             Verb::Serve { config, observe_only, .. } => serve(config, *observe_only, cli.color).await,
@@ -42,7 +44,7 @@ fn main() -> ExitCode {
         }
         .map(|()| ExitCode::SUCCESS)
     });
-    done.unwrap_or_else(|error| cli::report(&error, json))
+    result.unwrap_or_else(|error| cli::report(&error, json))
 }
 
 fn load(file: &Path) -> Result<Config, CliError> {
@@ -56,7 +58,7 @@ fn check(file: &Path, json: bool) -> Result<(), CliError> {
         println!("{}", serde_json::json!({"file": file.display().to_string(), "warnings": warnings}));
     } else {
         warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-        println!("{} is fine", file.display());
+        println!("{} is valid", file.display());
     }
     Ok(())
 }
@@ -67,12 +69,12 @@ async fn serve(file: &Path, observe_only: bool, color: Color) -> Result<(), CliE
     let journal = journal()?;
     start_log(journal.clone(), color);
     if let Some(mistake) = mistake {
-        tracing::warn!(?mistake, "this node makes a mistake on purpose");
+        tracing::warn!(?mistake, "this node is running with an injected bug, for testing");
     }
     config.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-    let ended = server::run(config, observe_only).await;
+    let result = server::run(config, observe_only).await;
     journal.finish();
-    ended.map_err(|error| CliError::local(chain(&error)))
+    result.map_err(|error| CliError::local(chain(&error)))
 }
 
 async fn proxy(args: ProxyArgs, connect: &Connect, color: Color) -> Result<(), CliError> {
@@ -85,19 +87,19 @@ async fn proxy(args: ProxyArgs, connect: &Connect, color: Color) -> Result<(), C
         let (ways, login) = (cli::ways(connect).map_err(text)?, cli::login(connect).map_err(text)?);
         Ok(proxy::Nodes { ways, login, timeout: connect.timeout.0 })
     };
-    let ended = proxy::run_with(options, nodes).await;
+    let result = proxy::run_with(options, nodes).await;
     journal.finish();
-    ended.map_err(|error| CliError::local(chain(&error)))
+    result.map_err(|error| CliError::local(chain(&error)))
 }
 
 fn journal() -> Result<Journal, CliError> {
     Journal::start(std::io::stderr())
-        .map_err(|error| CliError::local(format!("the log cannot be written: {error}")))
+        .map_err(|error| CliError::local(format!("cannot start the log writer: {error}")))
 }
 
 async fn rescue(work: impl Future<Output = anyhow::Result<Rescued>>, json: bool) -> Result<(), CliError> {
-    let made = work.await.map_err(|error| CliError::local(chain(&error)))?;
-    let Rescued { incarnation, generation, log_index, kept } = made;
+    let group = work.await.map_err(|error| CliError::local(chain(&error)))?;
+    let Rescued { incarnation, generation, log_index, kept } = group;
     if json {
         let kept = kept.map(|path| path.display().to_string());
         println!(
@@ -108,20 +110,21 @@ async fn rescue(work: impl Future<Output = anyhow::Result<Rescued>>, json: bool)
         );
         return Ok(());
     }
-    println!("a new group of this one node was made, with the state as of log index {log_index}");
+    println!(
+        "created a new group with this node as its only member, from the state at log index {log_index}"
+    );
     if let Some(kept) = kept {
-        println!("the old data was left in {}", kept.display());
+        println!("the old data was moved to {}", kept.display());
     }
     println!(
-        "next: make sure that the lost nodes never start again; `quorate serve`; `quorate nodes add ...` with new \
-         numbers; look at each cluster; `quorate recoveries-enabled on`"
+        "Next steps:\n  1. Make sure that the lost nodes never start again.\n  2. Start this node with `quorate serve`.\n  3. Add nodes with `quorate nodes add`, using new ids.\n  4. Check each cluster with `quorate status`.\n  5. Run `quorate recoveries-enabled on`."
     );
     Ok(())
 }
 
 fn start_log(journal: Journal, color: Color) {
-    // h2 warns of every frame that makes no sense: whoever reaches a port could fill the disk. openraft warns of each heartbeat to a
-    // node that is down; `raft::peers` says so once.
+    // h2 warns about every malformed frame, so anyone who can reach a port could fill the disk. openraft
+    // warns about every heartbeat to a node that is down, which `raft::peers` reports only once.
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=error,h2=error"));
     let colour = match color {
@@ -136,7 +139,7 @@ fn start_log(journal: Journal, color: Color) {
         .init();
 }
 
-/// An error with its causes, in one line.
+/// Formats an error and its causes on one line.
 fn chain(error: &anyhow::Error) -> String {
     error.chain().map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

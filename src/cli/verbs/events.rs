@@ -1,4 +1,4 @@
-//! `events`: the list, and the stream that comes back by itself.
+//! `quorate events`: lists events, and follows new ones across node failures.
 
 use std::time::Duration;
 
@@ -17,20 +17,20 @@ use crate::{
     proto::v1::{self as pb, events_client::EventsClient},
 };
 
-/// Pause before the next node is asked for the stream.
+/// Delay before the stream is reopened on the next node.
 const COME_BACK: Duration = Duration::from_millis(250);
-/// Without a batch or a bookmark for so long the node is left for another.
+/// A node that sends neither events nor a bookmark for this long is abandoned for the next one.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 fn events(channel: Channel) -> EventsClient<Channel> {
     EventsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
-/// Lists, then follows if asked.
+/// Lists events and, with `--follow`, then prints new ones.
 pub async fn run(session: &mut Session, out: &Printer, args: EventArgs) -> Result<(), CliError> {
     let filter = pb::EventFilter { cluster: args.cluster.unwrap_or_default(), kinds: args.kinds };
     let mut next = args.from.unwrap_or_default();
-    // A stream without a lower bound begins with the newest few; with one it begins there.
+    // With both `--follow` and `--from`, the stream delivers everything. Otherwise a list comes first.
     if !args.follow || args.from.is_none() {
         let request = pb::ListEventsRequest {
             from_index: next,
@@ -59,8 +59,8 @@ fn print(out: &Printer, batch: &pb::EventBatch) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Follows until interrupted. A node that goes away is left for the next one, with the cursor: nothing is missed and
-/// nothing comes twice.
+/// Prints events until interrupted. When a node goes down, the stream resumes on the next node at the same
+/// log index, so no event is missed or repeated.
 async fn follow(
     session: &mut Session,
     out: &Printer,
@@ -82,7 +82,7 @@ async fn follow(
     }
 }
 
-/// How a stream ended that another node may continue.
+/// How a stream ended, in a way that lets another node continue it.
 enum Ended {
     AfterAnswers,
     AtOnce(String),
@@ -102,18 +102,18 @@ async fn stream(
         None => Ok(Ended::AtOnce(format!("{name}: {}", transport_text(status)))),
     };
     let mut batches = match events(channel).watch_events(session.request(request)).await {
-        Ok(answer) => answer.into_inner(),
+        Ok(response) => response.into_inner(),
         Err(status) => return failed(&status),
     };
-    let mut heard = false;
+    let mut has_received = false;
     loop {
         match tokio::time::timeout(SILENCE_MAX, batches.message()).await {
             Ok(Ok(Some(batch))) => {
-                heard = true;
+                has_received = true;
                 print(out, &batch)?;
                 *next = batch.next_index;
             }
-            Ok(Err(status)) if !heard || !is_transport(&status) => return failed(&status),
+            Ok(Err(status)) if !has_received || !is_transport(&status) => return failed(&status),
             Ok(Ok(None) | Err(_)) | Err(_) => return Ok(Ended::AfterAnswers),
         }
     }

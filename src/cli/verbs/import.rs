@@ -1,5 +1,5 @@
-//! `import orchestrator`: tells what becomes of each key, then has the group take over what it can, one call after the other. What was
-//! taken over before is set again, and is the same.
+//! `quorate import orchestrator`: reports how each configuration key is translated, then applies the settings
+//! one call at a time. Running it again sets the same values again.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -21,8 +21,9 @@ use crate::{
     proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient},
 };
 
-/// Under which switched-off recoveries stand.
-const WHY: &str = "orchestrator still recovers; `quorate recoveries-enabled on` when it does no more";
+/// The reason that is recorded when the import switches to observe mode.
+const WHY: &str =
+    "orchestrator is still in charge; run `quorate recoveries-enabled on` once its recoveries are disabled";
 
 fn operations(channel: Channel) -> OperationsClient<Channel> {
     OperationsClient::new(channel)
@@ -32,7 +33,7 @@ fn policy(channel: Channel) -> PolicyClient<Channel> {
     PolicyClient::new(channel)
 }
 
-/// Runs it.
+/// Runs the import.
 pub async fn run(session: &mut Session, out: &Printer, args: ImportArgs) -> Result<(), CliError> {
     let config = Config::read(&args.config).map_err(CliError::usage)?;
     let source = match (&args.api, &args.sqlite, &args.mysql) {
@@ -46,19 +47,19 @@ pub async fn run(session: &mut Session, out: &Printer, args: ImportArgs) -> Resu
         None => State::default(),
     };
     add_seeds(&mut state, &config);
-    let mut done = Done { session, told: Vec::new(), failed: 0, loud: !out.json };
-    if done.loud {
+    let mut importer = Done { session, told: Vec::new(), failed: 0, loud: !out.json };
+    if importer.loud {
         write_out(&harmless(&report(&config), false))?;
     }
     for warning in &state.warnings {
-        done.tell(format!("warning: {warning}"), Ok(()));
+        importer.tell(format!("warning: {warning}"), Ok(()));
     }
     if args.dry_run {
-        done.would(&state, &config);
+        importer.would(&state, &config);
     } else {
-        done.all(&state, &config).await;
+        importer.all(&state, &config).await;
     }
-    let (told, failed) = (done.told, done.failed);
+    let (told, failed) = (importer.told, importer.failed);
     if out.json {
         let keys = serde_json::to_value(&config.lines).unwrap_or_default();
         let file = json!({"commands": config.commands, "commands_inherit": !config.commands.is_empty()});
@@ -69,13 +70,15 @@ pub async fn run(session: &mut Session, out: &Printer, args: ImportArgs) -> Resu
     }
     match failed {
         0 => Ok(()),
-        some => {
-            Err(CliError::new(EXIT_FAILED, "NOT_SUCCEEDED", format!("{some} of these were not taken over")))
-        }
+        count => Err(CliError::new(
+            EXIT_FAILED,
+            "NOT_SUCCEEDED",
+            format!("{count} of the items above were not imported"),
+        )),
     }
 }
 
-/// Adds the seeds that orchestrator's state does not have, each as a cluster of its own.
+/// Adds each discovery seed that orchestrator's state lacks, as a separate cluster.
 fn add_seeds(state: &mut State, config: &Config) {
     for seed in &config.seeds {
         if !state.clusters.values().any(|cluster| cluster.servers.contains(seed)) {
@@ -85,23 +88,26 @@ fn add_seeds(state: &mut State, config: &Config) {
 }
 
 fn report(config: &Config) -> String {
-    let fate = |fate: Fate| match fate {
-        Fate::Taken => "taken",
-        Fate::Differently => "differently",
-        Fate::Needless => "needless",
+    let label = |label: Fate| match label {
+        Fate::Taken => "imported",
+        Fate::Differently => "adapted",
+        Fate::Needless => "not needed",
         Fate::NotSupported => "not supported",
         Fate::Unknown => "unknown",
     };
-    let rows =
-        config.lines.iter().map(|line| vec![line.key.clone(), fate(line.fate).to_owned(), line.note.clone()]);
-    let mut text = fit(&table(&["KEY", "", ""], &rows.collect::<Vec<_>>()), None);
+    let rows = config
+        .lines
+        .iter()
+        .map(|line| vec![line.key.clone(), label(line.fate).to_owned(), line.note.clone()]);
+    let mut text = fit(&table(&["KEY", "RESULT", "NOTE"], &rows.collect::<Vec<_>>()), None);
     if !config.commands.is_empty() {
-        let each = config.commands.iter().map(|(name, words)| format!("{name} = {}", toml_array(words)));
-        let each: Vec<String> = each.collect();
+        let commands = config.commands.iter().map(|(name, words)| format!("{name} = {}", toml_array(words)));
+        let commands: Vec<String> = commands.collect();
         text.push_str(&format!(
-            "\nIn each node's file, above its first section:\ncommands = {{ {} }}\ncommands_inherit = true\n\n\
-             Then restart the nodes, and set these keys. Each replaces the key's present value, so add any entries that you have:\n",
-            each.join(", "),
+            "\nAdd this to each node's configuration file, above its first section:\ncommands = {{ \
+             {} }}\ncommands_inherit = true\n\nThen restart the nodes and set these keys. Each \
+             replaces the key's current value, so include any entries that you already have:\n",
+            commands.join(", "),
         ));
     }
     if !config.pre_hooks.is_empty() {
@@ -113,13 +119,14 @@ fn report(config: &Config) -> String {
     text + "\n"
 }
 
-/// Returns a TOML array on one line. JSON's escapes are TOML's, but JSON leaves characters that a terminal would not show.
+/// Formats a TOML array on one line. JSON's escapes are valid in TOML, but JSON leaves invisible characters
+/// unescaped.
 fn toml_array(words: &[String]) -> String {
     let escaped = |c: char| if is_plain(c) { c.to_string() } else { format!("\\U{:08X}", u32::from(c)) };
     json!(words).to_string().chars().map(escaped).collect()
 }
 
-/// What was taken over so far.
+/// An import in progress, with the results of its steps.
 struct Done<'a> {
     session: &'a mut Session,
     told: Vec<Value>,
@@ -135,7 +142,7 @@ impl Done<'_> {
                 None => format!("{what}\n"),
                 Some(why) => format!("FAILED {what}: {why}\n"),
             };
-            // A reader that went away ends the program by itself.
+            // A closed pipe already exits the program inside `write_out`.
             let _ = write_out(&harmless(&line, false));
         }
         self.failed += usize::from(why.is_some());
@@ -145,7 +152,7 @@ impl Done<'_> {
     fn would(&mut self, state: &State, config: &Config) {
         for (name, cluster) in &state.clusters {
             let what = format!(
-                "would adopt {} with {} servers",
+                "would add cluster {} with {} servers",
                 title(name, cluster, config),
                 cluster.servers.len()
             );
@@ -158,14 +165,15 @@ impl Done<'_> {
         self.tell(what, Ok(()));
     }
 
-    /// Nobody is recovered by two tools: that comes first, and without it nothing follows.
+    /// Imports everything. Observe mode is set first, and nothing is imported if that fails, so that two
+    /// tools never recover the same cluster.
     async fn all(&mut self, state: &State, config: &Config) {
         let (why, by) = (WHY.to_owned(), self.session.by.clone());
         let request = pb::SetRecoveriesRequest { observe: true, why, by, ..Default::default() };
         let observed = ask!(self.session, operations, set_recoveries, request).map(drop);
-        let goes_on = observed.is_ok();
-        self.tell("recoveries are only observed".into(), observed);
-        if !goes_on {
+        let is_observing = observed.is_ok();
+        self.tell("automatic recoveries set to observe mode".into(), observed);
+        if !is_observing {
             return;
         }
         self.policy(state, config).await;
@@ -195,11 +203,11 @@ impl Done<'_> {
         }
     }
 
-    /// Adopts it by the first of its servers that answers.
+    /// Discovers a cluster through the first of its servers that responds.
     async fn cluster(&mut self, name: &str, cluster: &Cluster, config: &Config) {
         let title = title(name, cluster, config);
         let alias = if title == name { String::new() } else { title.clone() };
-        let mut adopted = Err(CliError::local("it has no server"));
+        let mut adopted = Err(CliError::local("the cluster has no servers"));
         for server in &cluster.servers {
             let (address, alias, by) = (server.clone(), alias.clone(), self.session.by.clone());
             let request = pb::DiscoverRequest { address, alias, by, ..Default::default() };
@@ -258,9 +266,10 @@ impl Done<'_> {
     }
 }
 
-/// What a cluster is called here: its alias, or what the configuration makes of its name.
+/// Returns the cluster's name in Quorate: its alias, the alias that the configuration's patterns give it, or
+/// else its name in orchestrator.
 fn title(name: &str, cluster: &Cluster, config: &Config) -> String {
-    // The query comes before the patterns, and the leader runs it.
+    // An alias query takes precedence over the patterns, and the leader runs it later.
     let has_query = config.policy.contains_key("cluster_alias_query");
     let by_pattern = || config.alias(name).filter(|_| !has_query).map(str::to_owned);
     let alias = Some(cluster.alias.clone()).filter(|alias| !alias.is_empty()).or_else(by_pattern);

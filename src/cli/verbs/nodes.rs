@@ -1,4 +1,4 @@
-//! The group of nodes.
+//! `quorate nodes`: creates, inspects and changes the Raft group.
 
 use std::{fs, io::Write, os::unix::fs::OpenOptionsExt as _, path::Path};
 
@@ -24,7 +24,7 @@ fn nodes(channel: Channel) -> NodesClient<Channel> {
     NodesClient::new(channel)
 }
 
-/// Runs one of these verbs.
+/// Runs a subcommand of `nodes`.
 pub async fn run(session: &mut Session, out: &Printer, verb: NodesVerb) -> Result<(), CliError> {
     let by = session.by.clone();
     let changed = match verb {
@@ -56,23 +56,23 @@ pub async fn run(session: &mut Session, out: &Printer, verb: NodesVerb) -> Resul
     )
 }
 
-/// `ID=HOST:PORT`.
+/// Parses `ID=HOST:PORT`.
 fn numbered(text: &str) -> Result<pb::NodeAddress, CliError> {
     let bad = |why: String| {
         CliError::usage(format!("`{text}`: {why}; write ID=HOST:PORT, such as 1=10.0.0.1:7101"))
     };
-    let (id, address) = text.split_once('=').ok_or_else(|| bad("no `=`".into()))?;
-    let id: u64 = id.parse().map_err(|_| bad(format!("`{id}` is no number")))?;
+    let (id, address) = text.split_once('=').ok_or_else(|| bad("the `=` is missing".into()))?;
+    let id: u64 = id.parse().map_err(|_| bad(format!("`{id}` is not a number")))?;
     let address: crate::model::address::Address = address.parse().map_err(|e| bad(format!("{e}")))?;
     Ok(pb::NodeAddress { id, address: address.to_string() })
 }
 
 async fn init(session: &mut Session, out: &Printer, texts: &[String]) -> Result<(), CliError> {
-    let named = texts.iter().map(|text| numbered(text)).collect::<Result<_, _>>()?;
-    let request = pb::InitRequest { nodes: named };
-    let made = ask!(session, nodes, init, request)?;
-    let list: Vec<_> = made.nodes.iter().map(|n| json!({"id": n.id, "address": n.address})).collect();
-    out.print(|| json!({"group": made.group, "nodes": list}), |_| show::group::initialised(&made))
+    let members = texts.iter().map(|text| numbered(text)).collect::<Result<_, _>>()?;
+    let request = pb::InitRequest { nodes: members };
+    let group = ask!(session, nodes, init, request)?;
+    let list: Vec<_> = group.nodes.iter().map(|n| json!({"id": n.id, "address": n.address})).collect();
+    out.print(|| json!({"group": group.group, "nodes": list}), |_| show::group::initialised(&group))
 }
 
 async fn status(session: &mut Session, out: &Printer) -> Result<(), CliError> {
@@ -84,25 +84,25 @@ async fn status(session: &mut Session, out: &Printer) -> Result<(), CliError> {
     }
 }
 
-/// What it means that a group has nobody who leads it.
+/// Returns an error message if the group is initialised but has no leader.
 fn leaderless(group: &pb::GroupStatus) -> Option<String> {
     if !group.initialised || !group.wiped.is_empty() || group.leader != 0 {
         return None;
     }
     let voters = group.nodes.iter().filter(|node| node.voter).count();
-    let (majority, asked) = (voters / 2 + 1, group.answered_by);
+    let (majority, node_id) = (voters / 2 + 1, group.answered_by);
     Some(format!(
-        "node {asked} hears no leader that a majority follows: nothing is repaired, and nothing can be changed, until {majority} of \
-         the {voters} voters reach each other"
+        "node {node_id} sees no leader with a quorum. No failover or change is possible until \
+         {majority} of the {voters} voters can reach each other"
     ))
 }
 
-/// Written beside and renamed at the end: a file that is there is whole.
+/// Writes a backup to a temporary file and renames it at the end, so that `file` is never incomplete.
 async fn backup(session: &mut Session, out: &Printer, file: &Path) -> Result<(), CliError> {
     let fail =
         |what: &str, error: std::io::Error| CliError::local(format!("{}: {what}: {error}", file.display()));
     if file.exists() {
-        return Err(CliError::usage(format!("{} exists already", file.display())));
+        return Err(CliError::usage(format!("{} already exists", file.display())));
     }
     let mut parts = ask!(session, nodes, backup, pb::BackupRequest {})?;
     let folder = file.parent().filter(|f| !f.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -111,22 +111,22 @@ async fn backup(session: &mut Session, out: &Printer, file: &Path) -> Result<(),
     // A file left by an interrupted backup would keep its own mode.
     let _usually_absent = fs::remove_file(&partial);
     let created = fs::File::options().write(true).create_new(true).mode(BACKUP_MODE).open(&partial);
-    let mut to = created.map_err(|e| fail("cannot be created", e))?;
+    let mut output = created.map_err(|e| fail("cannot be created", e))?;
     let (mut bytes, mut index) = (0u64, 0u64);
     loop {
         let part = match parts.message().await {
             Ok(Some(part)) => part,
             Ok(None) => break,
             Err(status) => {
-                let _left_for_nobody = fs::remove_file(&partial);
+                let _best_effort = fs::remove_file(&partial);
                 return Err(CliError::from_status(&status));
             }
         };
-        to.write_all(&part.data).map_err(|e| fail("cannot be written", e))?;
+        output.write_all(&part.data).map_err(|e| fail("cannot be written", e))?;
         bytes += part.data.len() as u64;
         index = index.max(part.log_index);
     }
-    to.sync_all().map_err(|e| fail("cannot be written", e))?;
+    output.sync_all().map_err(|e| fail("cannot be written", e))?;
     fs::rename(&partial, file).map_err(|e| fail("cannot be renamed", e))?;
     let path = file.display().to_string();
     out.print(

@@ -1,4 +1,4 @@
-//! Role changes and acknowledgements.
+//! The `failover`, `switchover` and `ack` subcommands.
 
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ use crate::{
     proto::v1::{self as pb, acknowledge_request::Scope},
 };
 
-/// One wait at a node.
+/// Timeout of one `WaitRecovery` call.
 const WAIT_MS: u32 = 10_000;
-/// How long nobody may answer before the wait is given up; the operation goes on without us.
+/// The client stops waiting if no node responds for this long. The recovery itself continues.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The rule's name in the API.
+/// Converts a `--waive` value to the API's enum.
 pub fn waiver(waive: Waive) -> pb::Waiver {
     match waive {
         Waive::Block => pb::Waiver::Block,
@@ -37,7 +37,7 @@ pub fn switchover_waivers(waive: &[SwitchoverWaive]) -> Vec<i32> {
     waive.iter().map(|SwitchoverWaive::PreparedXa| pb::Waiver::PreparedXa.into()).collect()
 }
 
-/// Names the rule to waive against this refusal, where there is one.
+/// Adds a hint to a refusal that `--waive` can override.
 pub fn with_waiver(error: CliError) -> CliError {
     let rule = match error.reason.as_str() {
         "NO_MAJORITY_VERDICT" | "PRIMARY_STILL_ANSWERS" => "verdict",
@@ -47,24 +47,24 @@ pub fn with_waiver(error: CliError) -> CliError {
         _ => return error,
     };
     let text = format!(
-        "{}\nIf you know better: --waive {rule} (`quorate failover --help` says what that means)",
+        "{}\nTo override this check, pass --waive {rule}; `quorate failover --help` explains it.",
         error.text
     );
     CliError { text, ..error }
 }
 
-/// Prints the plan of a dry run, or waits for the end of what was started.
+/// Prints the plan of a dry run, or waits for a started recovery and prints its result.
 pub async fn finish(
     session: &mut Session,
     out: &Printer,
-    answer: pb::OperationResponse,
+    response: pb::OperationResponse,
     no_wait: bool,
 ) -> Result<(), CliError> {
-    if let Some(plan) = answer.plan {
+    if let Some(plan) = response.plan {
         return out.print(|| json::plan(&plan), |paint| show::recovery::plan(&plan, paint));
     }
-    let Some(started) = answer.recovery else {
-        return Err(CliError::local("the node answered without a recovery"));
+    let Some(started) = response.recovery else {
+        return Err(CliError::local("the node's response contains no recovery"));
     };
     let record = if no_wait { started } else { wait(session, out, started).await? };
     out.print(|| json::recovery(&record), |paint| show::recovery::whole(&record, paint))?;
@@ -93,16 +93,18 @@ async fn wait(
         eprintln!("{} {id} is running ...", json::kind_name(started.kind()));
     }
     let mut record = started;
-    let mut heard = Instant::now();
+    let mut last_response = Instant::now();
     while record.state() == pb::RecoveryState::Running {
         let request = pb::WaitRecoveryRequest { recovery: id, timeout_ms: WAIT_MS };
         match ask!(session, recovery, wait_recovery, request) {
-            Ok(newer) => (record, heard) = (newer, Instant::now()),
+            Ok(newer) => (record, last_response) = (newer, Instant::now()),
             Err(error) => {
-                let passing = matches!(error.exit, EXIT_UNREACHABLE | EXIT_NO_LEADER);
-                if !passing || heard.elapsed() > SILENCE_MAX {
-                    let text =
-                        format!("{id} was started and goes on; waiting for its end failed: {}", error.text);
+                let is_transient = matches!(error.exit, EXIT_UNREACHABLE | EXIT_NO_LEADER);
+                if !is_transient || last_response.elapsed() > SILENCE_MAX {
+                    let text = format!(
+                        "recovery {id} has started and continues, but waiting for it failed: {}",
+                        error.text
+                    );
                     return Err(CliError { text, ..error });
                 }
                 sleep(Duration::from_millis(200)).await;
@@ -112,7 +114,7 @@ async fn wait(
     Ok(record)
 }
 
-/// Acknowledges one, all of a cluster, or all.
+/// Acknowledges one recovery, all recoveries of a cluster, or all recoveries.
 pub async fn acknowledge(
     session: &mut Session,
     out: &Printer,
@@ -137,7 +139,7 @@ pub async fn acknowledge(
     out.print(
         || json!({"acknowledged": ids, "log_index": done.log_index}),
         |_| match ids.is_empty() {
-            true => "nothing was left to acknowledge\n".into(),
+            true => "there are no unacknowledged recoveries\n".into(),
             false => {
                 let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
                 format!("acknowledged {}\n", ids.join(", "))

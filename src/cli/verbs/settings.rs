@@ -1,4 +1,5 @@
-//! What people set: switches, pauses, rules, names, policy.
+//! The subcommands that change settings: recovery mode, downtimes, promotion rules, aliases, tags and the
+//! policy.
 
 use tonic::transport::Channel;
 
@@ -24,7 +25,7 @@ fn policy(channel: Channel) -> PolicyClient<Channel> {
     PolicyClient::new(channel)
 }
 
-/// Runs one of these verbs.
+/// Runs one of these subcommands.
 pub async fn run(session: &mut Session, out: &Printer, verb: Verb) -> Result<(), CliError> {
     let (request_id, by) = (session.request_id.clone(), session.by.clone());
     let changed = match verb {
@@ -39,8 +40,8 @@ pub async fn run(session: &mut Session, out: &Printer, verb: Verb) -> Result<(),
         }
         Verb::Forget { cluster: Some(cluster), .. } if cluster.contains(':') => {
             return Err(CliError::usage(format!(
-                "{cluster} is the address of a server: `quorate forget --server {cluster}` forgets that server; to forget \
-             a whole cluster, name it by its alias or id"
+                "{cluster} is a server's address. To forget that server, run `quorate forget \
+                 --server {cluster}`. To forget a whole cluster, give its alias or id"
             )));
         }
         Verb::Forget { cluster: Some(cluster), dry_run, .. } => {
@@ -64,7 +65,7 @@ pub async fn run(session: &mut Session, out: &Printer, verb: Verb) -> Result<(),
         Verb::RecoveriesEnabled { switch, cluster, why } => {
             let (enabled, cluster) = (switch == OnOff::On, cluster.unwrap_or_default());
             if !enabled && why.is_empty() {
-                return Err(CliError::usage("say why recoveries are disabled: --why '...'"));
+                return Err(CliError::usage("`off` and `observe` need a reason: pass --why '...'"));
             }
             let observe = switch == OnOff::Observe;
             let request = pb::SetRecoveriesRequest {
@@ -137,8 +138,8 @@ fn sets_hooks(verb: &PolicyVerb) -> bool {
     keys.any(|key| ["sinks", "pre_hooks", "ask_first"].contains(&key))
 }
 
-/// Warns of each command, webhook or store that policy names and a node does not have. The policy is already set, so a failure
-/// to find out is no error.
+/// Warns about each command, webhook or store that the policy refers to and a node does not define. The
+/// policy is already set, so a failure of this check is not an error.
 async fn warn_of_undefined_hooks(session: &mut Session) {
     let request = pb::CheckRequest { target: String::new(), own: false };
     let Ok(checked) = ask!(session, topology, check, request) else { return };
@@ -241,17 +242,18 @@ fn select(
     Ok(())
 }
 
-/// As the node says it of a key that is to be set.
+/// Returns the error for an unknown policy key, with similar keys as suggestions.
 fn unknown_key(key: &str, document: &pb::PolicyDocument) -> CliError {
     let near = near(key, document.settings.iter().map(|setting| setting.key.clone()));
     let hint = match near.is_empty() {
-        true => "`quorate policy get` lists them".to_owned(),
+        true => "`quorate policy get` lists the keys".to_owned(),
         false => format!("did you mean {}?", near.join(", ")),
     };
-    CliError::new(EXIT_FAILED, "INVALID_ARGUMENT", format!("`{key}`: no policy key has this name; {hint}"))
+    CliError::new(EXIT_FAILED, "INVALID_ARGUMENT", format!("unknown policy key `{key}`; {hint}"))
 }
 
-/// `KEY=VALUE`: JSON as it is, a time in the unit that the key names, else a plain word.
+/// Parses `KEY=VALUE`. Valid JSON is kept, a duration is converted to the unit in the key's name, and
+/// anything else becomes a string.
 fn setting(text: &str) -> Result<pb::Setting, CliError> {
     let Some((key, value)) = text.split_once('=') else {
         return Err(CliError::usage(format!("`{text}`: write KEY=VALUE")));
@@ -279,18 +281,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_key_is_answered_with_near_ones() {
+    fn an_unknown_key_gets_suggestions() {
         let setting = |key: &str| pb::Setting { key: key.into(), ..pb::Setting::default() };
         let document = pb::PolicyDocument {
             settings: vec![setting("silence_ms"), setting("rejoin")],
             ..Default::default()
         };
-        let told = |key: &str| unknown_key(key, &document).human();
+        let message = |key: &str| unknown_key(key, &document).human();
         assert_eq!(
-            told("silense_ms"),
-            "refused: `silense_ms`: no policy key has this name; did you mean silence_ms?"
+            message("silense_ms"),
+            "refused: unknown policy key `silense_ms`; did you mean silence_ms?"
         );
-        assert!(told("zzz").ends_with("`quorate policy get` lists them"));
+        assert!(message("zzz").ends_with("`quorate policy get` lists the keys"));
     }
 
     #[test]
