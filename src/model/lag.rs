@@ -1,4 +1,4 @@
-//! How far a replica is behind: by what it is measured, and by what it was.
+//! Ways to measure replication lag.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +6,19 @@ use serde::{Deserialize, Serialize};
 
 use super::query;
 
-/// What policy has the lag of replicas read from, in place of what they say themselves.
+/// A source of replication lag that the policy selects instead of the replica's own figure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LagSource {
-    /// `DATABASE.TABLE`, written as pt-heartbeat does: each server that is written on has a row, `server_id` and `ts`.
+    /// A `DATABASE.TABLE` in pt-heartbeat's format: one row with `server_id` and `ts` for each server that
+    /// writes heartbeats.
     Table(String),
-    /// A `SELECT` of one number, in seconds.
+    /// A `SELECT` that returns the lag in seconds.
     Query(String),
 }
 
 impl LagSource {
-    /// Whether it can be asked of a server; the sentence names the key.
+    /// Validates the table name or query. The error message names the policy key.
     pub fn check(&self) -> Result<(), String> {
         let checked = match self {
             Self::Table(name) => table(name).map(drop).ok_or("its `table` is not DATABASE.TABLE".to_owned()),
@@ -26,7 +27,8 @@ impl LagSource {
         checked.map_err(|why| format!("policy key `lag_by`: {why}"))
     }
 
-    /// What is asked. Only differences of `ts` count, so that its time zone does not matter.
+    /// Returns the query to run on a server. Only differences between `ts` values are used, so their time
+    /// zone does not matter.
     pub fn sql(&self) -> String {
         match self {
             Self::Table(name) => {
@@ -49,32 +51,32 @@ fn table(name: &str) -> Option<(&str, &str)> {
     name.split_once('.').filter(|(database, table)| plain(database) && plain(table))
 }
 
-/// What one server answers to that.
+/// One server's result for [`LagSource::sql`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Beats {
-    /// The last beat of each server that ever wrote one, by `server_id`: microseconds of its writer's clock.
+    /// The latest heartbeat of each `server_id` in the table, in microseconds of the writer's clock.
     Of(BTreeMap<u32, i64>),
-    /// So many seconds behind; `None`: the query found nothing.
+    /// The lag in seconds, or `None` if the query returned no value.
     Behind(Option<u64>),
 }
 
-/// By what the lag that is shown of a channel was measured.
+/// How a channel's reported lag was measured.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LagBy {
-    /// Policy asks for nothing else than the server's own figure.
+    /// The server's own figure, because the policy selects no other source.
     #[default]
     Server,
-    /// By the heartbeat's table.
+    /// The heartbeat table.
     Heartbeat,
-    /// By policy's query.
+    /// The policy's query.
     Query,
-    /// By the server's own figure, though policy asks for another: why.
+    /// The server's own figure, because the source that the policy selects is unusable. Holds the reason.
     ServerSince(String),
 }
 
 impl LagBy {
-    /// Its stable name.
+    /// Returns the stable name that the API uses.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Server | Self::ServerSince(_) => "server",
@@ -83,7 +85,7 @@ impl LagBy {
         }
     }
 
-    /// Why it is not what policy asks for; empty where it is.
+    /// Returns why the policy's lag source was not used, or an empty string if it was.
     pub fn why(&self) -> &str {
         match self {
             Self::ServerSince(why) => why,
@@ -91,7 +93,7 @@ impl LagBy {
         }
     }
 
-    /// For fields that are left out where nothing is asked for.
+    /// Returns whether this is the default, which is omitted from serialized data.
     pub fn is_usual(&self) -> bool {
         *self == Self::Server
     }
@@ -102,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_asked_is_refused_with_its_reason() {
+    fn invalid_lag_sources_are_refused_with_their_cause() {
         let table = |name: &str| LagSource::Table(name.into()).check();
         let query = |sql: &str| LagSource::Query(sql.into()).check();
         assert_eq!((table("percona.heartbeat"), query("SELECT max(lag) FROM meta.lag")), (Ok(()), Ok(())));

@@ -1,9 +1,10 @@
-//! Names near a name that nobody knows, for "did you mean".
+//! Finds similar names for "did you mean" suggestions.
 
-/// Longest name that is compared: the comparison takes the product of both lengths.
+/// The longest name that gets suggestions. A comparison costs the product of both lengths.
 const NAME_MAX: usize = 100;
 
-/// Names within a small edit distance, or that contain the name, nearest first; three at most. None for a long name.
+/// Returns up to three of `names` that contain `name` or are within a small edit distance of it, closest
+/// first. A very long name gets no suggestions.
 pub fn near(name: &str, names: impl Iterator<Item = String>) -> Vec<String> {
     if name.len() > NAME_MAX {
         return Vec::new();
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn near_names_are_suggested() {
+    fn similar_names_are_suggested() {
         let names = || ["orders".to_owned(), "order-items".to_owned(), "users".to_owned()].into_iter();
         assert_eq!(near("ordes", names()), ["orders"]);
         assert_eq!(near("order", names()), ["order-items", "orders"]);

@@ -10,7 +10,7 @@ use crate::model::{
     words::{is_uuid, tame},
 };
 
-/// Intervals of transaction numbers per source, sorted, disjoint, not adjacent.
+/// A MySQL GTID set. Each source's intervals are normalized: sorted, disjoint and not adjacent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MySqlGtids {
     /// Key: lower-case uuid, or `uuid:tag`.
@@ -18,18 +18,17 @@ pub struct MySqlGtids {
 }
 
 impl MySqlGtids {
-    /// Whether it holds nothing.
     pub fn is_empty(&self) -> bool {
         self.sources.is_empty()
     }
 
-    /// Whether every transaction of `other` is here.
+    /// Returns whether every transaction of `other` is in this set.
     pub fn contains(&self, other: &Self) -> bool {
         let mine = |source: &String| self.sources.get(source).map(Vec::as_slice).unwrap_or_default();
         other.sources.iter().all(|(source, theirs)| covers(mine(source), theirs))
     }
 
-    /// What is here and not in `other`.
+    /// Returns the transactions that are in this set but not in `other`.
     pub fn subtract(&self, other: &Self) -> Self {
         let mut rest = Self::default();
         for (source, mine) in &self.sources {
@@ -52,12 +51,12 @@ impl MySqlGtids {
         }
     }
 
-    /// Number of transactions.
+    /// Returns the number of transactions.
     pub fn count(&self) -> u64 {
         self.sources.values().flatten().fold(0, |sum, (a, b)| sum.saturating_add(b - a).saturating_add(1))
     }
 
-    /// The part that one source (all its tags) wrote.
+    /// Returns the transactions that originated on one server, with any tag.
     pub fn of_source(&self, uuid: &str) -> Self {
         let uuid = uuid.to_ascii_lowercase();
         let own =
@@ -73,17 +72,18 @@ impl MySqlGtids {
     }
 }
 
-/// Whether `mine` holds all of `theirs`; both normalised. Goes through each once.
+/// Returns whether `mine` contains all of `theirs`, in linear time. Both must be normalized.
 fn covers(mine: &[(u64, u64)], theirs: &[(u64, u64)]) -> bool {
     let mut mine = mine.iter().peekable();
     theirs.iter().all(|&(c, d)| {
-        // What ends before this interval ends before every later one.
+        // An interval that ends before this one also ends before all later ones, so it can be skipped.
         while mine.next_if(|(_, b)| *b < c).is_some() {}
         mine.peek().is_some_and(|(a, b)| *a <= c && d <= *b)
     })
 }
 
-/// Adds `theirs` to `mine`; both normalised. A set that grows by what follows its end, as most do, is not gone through.
+/// Adds `theirs` to `mine`. Both must be normalized. The common case, one interval that extends the last one,
+/// takes constant time.
 fn join(mine: &mut Vec<(u64, u64)>, theirs: &[(u64, u64)]) {
     if let ([(c, d)], Some((a, b))) = (theirs, mine.last_mut())
         && *a <= *c
@@ -109,39 +109,41 @@ fn normalise(intervals: &mut Vec<(u64, u64)>) {
     *intervals = joined;
 }
 
-/// `mine` without `theirs`; both normalised. Goes through each once: a set may have a million intervals.
+/// Returns `mine` without `theirs`. Both must be normalized. This takes linear time, because a set may have a
+/// million intervals.
 fn subtract(mine: &[(u64, u64)], theirs: &[(u64, u64)]) -> Vec<(u64, u64)> {
-    let mut left = Vec::new();
+    let mut remaining = Vec::new();
     let mut first = 0;
     for &(mut a, b) in mine {
-        let mut gone = false;
-        // What ends before this interval ends before every later one.
+        let mut is_covered = false;
+        // An interval that ends before this one also ends before all later ones, so it can be skipped.
         first += theirs[first..].iter().take_while(|(_, d)| *d < a).count();
         for &(c, d) in &theirs[first..] {
             if c > b {
                 break;
             }
             if c > a {
-                left.push((a, c - 1));
+                remaining.push((a, c - 1));
             }
             if d >= b {
-                gone = true;
+                is_covered = true;
                 break;
             }
             a = d + 1;
         }
-        if !gone {
-            left.push((a, b));
+        if !is_covered {
+            remaining.push((a, b));
         }
     }
-    left
+    remaining
 }
 
 fn fail(text: &str, why: &str) -> GtidError {
     GtidError { flavor: Flavor::MySql, text: tame(text, 80), why: why.to_owned() }
 }
 
-/// A tag: a letter or `_`, then letters, digits, `_`; 32 characters at most (MySQL 8.4 manual, 19.1.3.1).
+/// Returns whether the text is a GTID tag: a letter or `_`, followed by letters, digits or `_`, at most 32
+/// characters in all (MySQL 8.4 manual, 19.1.3.1).
 fn is_tag(text: &str) -> bool {
     text.len() <= 32
         && text.chars().next().is_some_and(|c| c.is_ascii_alphabetic() || c == '_')
@@ -156,7 +158,7 @@ fn interval(text: &str) -> Result<(u64, u64), GtidError> {
     };
     match a >= 1 && a <= b && b < i64::MAX as u64 {
         true => Ok((a, b)),
-        false => Err(fail(text, "an interval runs from 1 or more upwards, below 2^63-1")),
+        false => Err(fail(text, "an interval must ascend, from 1 or more to below 2^63-1")),
     }
 }
 

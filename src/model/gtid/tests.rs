@@ -1,5 +1,5 @@
-//! Laws of both dialects' sets, against a naive model: a plain set of transactions, read from text by a second and
-//! simpler reader.
+//! Property tests of both flavors' GTID sets against a naive model: a plain set of transactions with its own
+//! simple parser.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ use proptest::test_runner::{Config, RngSeed};
 use super::{GtidSet, MariaDbGtids, MySqlGtids};
 use crate::model::server::Flavor;
 
-/// Every transaction by its own: (source with tag, number).
+/// A set of single transactions: (source with tag, number).
 type Model = BTreeSet<(String, u64)>;
-/// The furthest number of each (domain, server).
+/// The highest sequence number of each (domain, server).
 type Positions = BTreeMap<(u32, u32), u64>;
 
 const SOURCES: [&str; 3] = [
@@ -20,12 +20,13 @@ const SOURCES: [&str; 3] = [
     "a0b1c2d3-0000-1111-2222-333344445555",
 ];
 
-/// The same cases on every run.
+/// Returns a configuration that generates the same cases on every run.
 fn fixed(cases: u32) -> Config {
     Config { cases, rng_seed: RngSeed::Fixed(2), failure_persistence: None, ..Config::default() }
 }
 
-/// Intervals as a server, or a person, might write them: unsorted, overlapping, adjacent, with spaces and capitals.
+/// Generates sets as a server or a user might write them: unsorted, overlapping, adjacent, with spaces and
+/// capitals.
 fn mysql_text() -> impl Strategy<Value = String> {
     let interval = (1..40_u64, 0..8_u64).prop_map(|(a, more)| match more {
         0 => a.to_string(),
@@ -40,7 +41,7 @@ fn mysql_text() -> impl Strategy<Value = String> {
     prop::collection::vec(item, 0..5).prop_map(|items| items.join(" ,\n"))
 }
 
-/// The model of a text, read without any of the code under test.
+/// Parses a text into the model, without using the code under test.
 fn model(text: &str) -> Model {
     let mut all = Model::new();
     for item in text.to_lowercase().split(',').map(str::trim).filter(|item| !item.is_empty()) {
@@ -86,7 +87,7 @@ proptest! {
     #![proptest_config(fixed(512))]
 
     #[test]
-    fn a_mysql_set_prints_what_it_holds_and_reads_what_it_prints(text in mysql_text()) {
+    fn a_mysql_set_survives_printing_and_parsing(text in mysql_text()) {
         let set = mysql(&text);
         prop_assert_eq!(model(&set.to_string()), model(&text));
         prop_assert_eq!(mysql(&set.to_string()), set.clone());
@@ -112,7 +113,7 @@ proptest! {
         prop_assert_eq!(model(&both.to_string()), m.union(&n).cloned().collect::<Model>());
         prop_assert_eq!(x.contains(&y), n.is_subset(&m));
         prop_assert!(both.contains(&x) && both.contains(&y));
-        // What is left and what was taken away make the whole again.
+        // The difference plus `y` equals the union.
         let mut again = rest;
         again.merge(&y);
         prop_assert_eq!(again, both);
@@ -123,14 +124,14 @@ proptest! {
     }
 
     #[test]
-    fn the_part_of_one_source_takes_all_its_tags(text in mysql_text()) {
+    fn selecting_a_source_includes_all_its_tags(text in mysql_text()) {
         let uuid = SOURCES[0].to_uppercase();
         let own: Model = model(&text).into_iter().filter(|(s, _)| s.starts_with(SOURCES[0])).collect();
         prop_assert_eq!(model(&mysql(&text).of_source(&uuid).to_string()), own);
     }
 
     #[test]
-    fn a_mariadb_set_prints_what_it_holds_and_reads_what_it_prints(text in mariadb_text()) {
+    fn a_mariadb_set_survives_printing_and_parsing(text in mariadb_text()) {
         let set = mariadb(&text);
         prop_assert_eq!(positions(&set.to_string()), positions(&text));
         prop_assert_eq!(mariadb(&set.to_string()), set.clone());
@@ -140,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn mariadb_sets_are_judged_pair_by_pair(a in mariadb_text(), b in mariadb_text()) {
+    fn mariadb_sets_are_compared_pair_by_pair(a in mariadb_text(), b in mariadb_text()) {
         let (x, y, m, n) = (mariadb(&a), mariadb(&b), positions(&a), positions(&b));
         let reaches = |m: &Positions, pair, last: &u64| m.get(pair).is_some_and(|mine| mine >= last);
         prop_assert_eq!(x.contains(&y), n.iter().all(|(pair, last)| reaches(&m, pair, last)));
@@ -163,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn a_mariadb_position_names_the_furthest_of_each_domain(text in mariadb_text()) {
+    fn a_mariadb_position_has_the_newest_entry_of_each_domain(text in mariadb_text()) {
         let set = mariadb(&text);
         let position = set.position();
         let (all, chosen) = (positions(&text), positions(&position.to_string()));
@@ -177,7 +178,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_panics(text in "[-0-9a-f:, _T\n]{0,60}") {
+    fn parsing_never_panics(text in "[-0-9a-f:, _T\n]{0,60}") {
         for flavor in [Flavor::MySql, Flavor::MariaDb] {
             if let Ok(set) = GtidSet::parse(flavor, &text) {
                 prop_assert_eq!(GtidSet::parse(flavor, &set.to_string()).unwrap(), set);
@@ -200,7 +201,7 @@ proptest! {
 }
 
 #[test]
-fn sets_of_different_dialects_are_never_mixed() {
+fn sets_of_different_flavors_are_never_combined() {
     let mysql = GtidSet::parse(Flavor::MySql, &format!("{}:1-3", SOURCES[0])).unwrap();
     let mariadb = GtidSet::parse(Flavor::MariaDb, "0-1-3").unwrap();
     assert!(!mysql.contains(&mariadb) && !mariadb.contains(&mysql));
@@ -212,7 +213,7 @@ fn sets_of_different_dialects_are_never_mixed() {
 }
 
 #[test]
-fn a_bad_text_says_what_is_wrong() {
+fn invalid_sets_are_refused_with_their_cause() {
     let uuid = SOURCES[2];
     for (flavor, text, why) in [
         (Flavor::MySql, "x:1", "server uuid"),
@@ -221,7 +222,7 @@ fn a_bad_text_says_what_is_wrong() {
         (Flavor::MySql, &format!("{uuid}:3-2"), "from 1"),
         (Flavor::MySql, &format!("{uuid}:9223372036854775807"), "below 2^63-1"),
         (Flavor::MySql, &format!("{uuid}:1-2-3"), "not a transaction number"),
-        (Flavor::MariaDb, "0-1", "not three numbers"),
+        (Flavor::MariaDb, "0-1", "expected three numbers"),
         (Flavor::MariaDb, "0-1-x", "not a number"),
         (Flavor::MariaDb, "4294967296-1-1", "too large"),
     ] {
