@@ -1,4 +1,4 @@
-//! Policy: replicated settings, the same on all nodes. Defaults are safe and stand here only.
+//! The policy: settings that are replicated to all nodes. The defaults are safe, and are defined only here.
 
 mod overrides;
 #[cfg(test)]
@@ -18,20 +18,20 @@ use super::{
     sinks::{AskFirst, PreHook, Sink},
 };
 
-/// Who is preferred when a new primary is chosen.
+/// An operator's preference for or against promoting a server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PromotionRule {
-    /// Chosen before every other where it is complete enough.
+    /// Preferred over all other servers, if it is sufficiently up to date.
     Must,
-    /// Chosen before neutral ones.
+    /// Preferred over neutral servers.
     Prefer,
     /// No preference.
     #[default]
     Neutral,
-    /// Chosen only when nobody else is there.
+    /// Promoted only if there is no other candidate.
     PreferNot,
-    /// Never chosen.
+    /// Never promoted.
     MustNot,
 }
 
@@ -39,7 +39,7 @@ impl PromotionRule {
     /// Every rule, the most preferred first.
     pub const ALL: [Self; 5] = [Self::Must, Self::Prefer, Self::Neutral, Self::PreferNot, Self::MustNot];
 
-    /// Its stable name.
+    /// Returns the stable name that the API uses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Must => "must",
@@ -50,7 +50,6 @@ impl PromotionRule {
         }
     }
 
-    /// The rule of that name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|rule| rule.name() == name)
     }
@@ -62,104 +61,106 @@ impl std::fmt::Display for PromotionRule {
     }
 }
 
-/// What to do when the best candidate has not applied all it received by the deadline.
+/// What to do when the best candidate has not applied its relay log by the deadline.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainPolicy {
-    /// Wait up to `drain_max_ms`, then give up.
+    /// Wait up to `drain_max_ms`, then abort.
     #[default]
     Wait,
-    /// Take another that holds as much (semi-sync: all that it had to; else: nothing more is lost), else wait.
+    /// Promote another replica if that loses no more data (with semi-sync: no acknowledged write), and
+    /// otherwise wait.
     NextCandidate,
-    /// Give up at once.
+    /// Abort at once.
     Refuse,
 }
 
-/// What to do when fewer ackers would follow the new primary of a semi-sync cluster than a commit waits for.
+/// What to do when the new primary of a semi-sync cluster would have fewer semi-sync replicas than a commit
+/// waits for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TooFewAckers {
-    /// Promote without semi-sync; plan, alert and record (`unprotected`) say so.
+    /// Promote without semi-sync, and report that in the plan, an alert and the recovery record
+    /// (`unprotected`).
     #[default]
     PromoteUnprotected,
-    /// Promote nobody (`TOO_FEW_ACKERS`), unless `loss` is waived.
+    /// Refuse the failover (`TOO_FEW_ACKERS`), unless `loss` is waived.
     Refuse,
 }
 
-/// What to do about a server that takes clients' writes and is not the primary.
+/// What to do about a writable server that is not the primary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnWritableReplica {
     /// Make it read-only at once.
     #[default]
     Close,
-    /// Only show it.
+    /// Only report it.
     Tell,
 }
 
-/// What to do about the replicas of a source that is dead and not the primary.
+/// What to do with the replicas of a dead intermediate source.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnDeadSource {
-    /// Give them another source.
+    /// Move them to another source.
     #[default]
     Move,
-    /// Only show it.
+    /// Only report the problem.
     Tell,
 }
 
-/// Who of a semi-sync primary's replicas acknowledges, where commits wait for a number of them.
+/// How Quorate manages which replicas acknowledge a semi-sync primary's commits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ackers {
-    /// Where too few do, others are switched on, none off.
+    /// Enable semi-sync on more replicas if too few acknowledge, and never disable it.
     #[default]
     Enough,
-    /// Just as many as a commit waits for, the preferred first.
+    /// Keep exactly as many as a commit waits for, choosing the preferred replicas.
     Exact,
-    /// Whoever was set up to.
+    /// Leave the replicas as they are configured.
     AsTheyAre,
 }
 
-/// What to do about a primary that refuses writes though nobody asked it to.
+/// What to do about a primary that is unexpectedly read-only.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnReadOnlyPrimary {
-    /// Only show it.
+    /// Only report it.
     #[default]
     Tell,
-    /// Open it, where it lacks nothing and nobody else takes writes.
+    /// Make it writable, if it has lost nothing and no other server is writable.
     Open,
 }
 
-/// What to do after a failover that promoted the most complete server, where a preferred one has caught up since.
+/// What to do when a failover promoted the most up-to-date server and a preferred server has caught up since.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SecondStep {
-    /// Switch over to it.
+    /// Switch over to the preferred server.
     #[default]
     SwitchOver,
-    /// Leave it.
+    /// Keep the promoted server as the primary.
     Leave,
 }
 
-/// What becomes of scheduled events when the primary changes. They arrive on replicas disabled.
+/// What to do with scheduled events when the primary changes. Replicas receive them in a disabled state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ScheduledEvents {
-    /// Those that ran on the old one run on the new one only.
+    /// Run the old primary's events on the new primary only.
     #[default]
     Follow,
-    /// Leave them.
+    /// Do not change any event.
     Leave,
 }
 
-/// Whether a key has its default, which is then left out: see [`ADDED`].
+/// Returns whether a key has its default value and is therefore not serialized. See [`ADDED`].
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The same of `moves_at_once`.
 fn is_usual_moves(moves: &u32) -> bool {
     *moves == MOVES_AT_ONCE
 }
@@ -185,8 +186,9 @@ fn is_true(value: &bool) -> bool {
     *value
 }
 
-/// Keys that came after the first feature level, with their defaults in JSON. Nodes that do not know them refuse a policy that
-/// names them: so each is written only where it differs from its default, and setting it needs the level that brought it.
+/// The keys added after feature level 1, each with its default in JSON and its level. Older nodes reject a
+/// policy that has unknown keys. So these keys are serialized only if they differ from their default, and
+/// setting one requires its feature level.
 const ADDED: &[(&str, &str, u32)] = &[
     ("semi_sync_ackers", r#""enough""#, 4),
     ("on_read_only_primary", r#""tell""#, 4),
@@ -218,137 +220,155 @@ const ADDED: &[(&str, &str, u32)] = &[
     ("server_alias_query", "null", 8),
 ];
 
-/// All times in milliseconds; log time where the replicated state measures them. The comments are the reference of the keys:
-/// docs/configuration.md is made from them.
+/// The policy keys. Durations that the replicated state measures are in log time. The field comments are user
+/// documentation: docs/configuration.md is generated from them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Policy {
-    /// Time between probes of a primary. Default 250.
+    /// Interval between probes of a primary. Default 250.
     pub primary_probe_interval_ms: u64,
-    /// Time between probes of another server. Default 1000.
+    /// Interval between probes of any other server. Default 1000.
     pub replica_probe_interval_ms: u64,
-    /// Time between full inventories (replicas, processes, semi-sync). Default 60000.
+    /// Interval between full inventories of a server (replicas, process list, semi-sync). Default 60000.
     pub inventory_interval_ms: u64,
-    /// Silence of a primary after which a node gives a verdict; at least twice `primary_probe_interval_ms`. Default 1200.
+    /// How long a primary must be unresponsive before a node reports it as failed; at least twice
+    /// `primary_probe_interval_ms`. Default 1200.
     pub silence_ms: u64,
-    /// Longest wait when a node asks every server about a silent primary. Default 300.
+    /// Timeout for probing all servers of a cluster when its primary stops responding. Default 300.
     pub urgent_round_ms: u64,
-    /// How long hard evidence must last. Default 0.
+    /// How long hard evidence (the primary refuses connections and its replicas have lost it) must persist
+    /// before a failover. Default 0.
     pub hard_confirm_for_ms: u64,
-    /// How long soft evidence must last, on top of the silence. Default 0.
+    /// How long soft evidence (the primary does not respond) must persist before a failover, in addition to
+    /// `silence_ms`. Default 0.
     pub soft_confirm_for_ms: u64,
-    /// Age up to which a verdict counts. Default 2000.
+    /// Maximum age at which a node's verdict still counts towards the quorum. Default 2000.
     pub verdict_fresh_for_ms: u64,
-    /// A recovery begins within this time of its proposal, or not at all. Default 1000.
+    /// A proposed recovery is dropped if it cannot start within this time. Default 1000.
     pub start_within_ms: u64,
-    /// No failover of a cluster for so long after a completed one, unless acknowledged or waived; 0: none. Default 1800000.
+    /// Cooldown after a completed failover, during which the cluster is not failed over again unless an
+    /// operator acknowledges or waives it; 0: no cooldown. Default 1800000.
     pub block_for_ms: u64,
-    /// Pause after a recovery that did not complete; doubles with each. Default 5000.
+    /// Backoff after a recovery that did not complete; it doubles with each attempt. Default 5000.
     pub retry_backoff_ms: u64,
-    /// Longest such pause; at least `retry_backoff_ms`. Default 300000.
+    /// Maximum backoff between recovery attempts; at least `retry_backoff_ms`. Default 300000.
     pub retry_backoff_max_ms: u64,
-    /// Most automatic recoveries of the fleet within `breaker_window_ms`. Default 5.
+    /// Maximum number of automatic recoveries across all clusters within `breaker_window_ms`. Default 5.
     pub breaker_recoveries: u32,
-    /// Window of that. Default 600000.
+    /// Time window for `breaker_recoveries`. Default 600000.
     pub breaker_window_ms: u64,
-    /// Deadline for stopping receivers, and of each fence attempt. Where nobody could be promoted otherwise, slow stops (MySQL,
-    /// while it connects to a silent host: 2 s) get 2500 ms more, after the first of them 500 ms. Default 1500.
+    /// Timeout for stopping the replicas' IO threads, and for each attempt to fence the old primary. MySQL
+    /// needs 2 s to stop an IO thread that is connecting to an unresponsive host. If no replica could be
+    /// promoted otherwise, such stops get another 2500 ms, or 500 ms once the first has finished. Default
+    /// 1500.
     pub revoke_deadline_ms: u64,
-    /// Wait for the old primary's fence; then a standing order sees to it. Default 100.
+    /// How long a failover waits for the old primary to be fenced; after that, fencing continues in the
+    /// background. Default 100.
     pub fence_deadline_ms: u64,
-    /// How long a candidate may take to apply what it received. Default 10000.
+    /// How long a candidate may take to apply its relay log. Default 10000.
     pub drain_deadline_ms: u64,
-    /// What to do when it did not. Default wait.
+    /// What to do when the candidate misses `drain_deadline_ms`. Default wait.
     pub drain_policy: DrainPolicy,
-    /// Longest such wait of a recovery, all candidates together; at least `drain_deadline_ms`. Default 600000.
+    /// Maximum total time that one recovery waits for candidates to apply their relay logs; at least
+    /// `drain_deadline_ms`. Default 600000.
     pub drain_max_ms: u64,
-    /// Fail an asynchronous cluster over though loss is known. Default true.
+    /// Fail over an asynchronous cluster even if transactions are known to be lost. Default true.
     pub allow_known_loss: bool,
-    /// Prove a new primary by a write in the schema `quorate`. Default true.
+    /// Verify a new primary with a test write in the schema `quorate`. Default true.
     pub verify_by_write: bool,
-    /// Promote in another datacenter than the old primary's. Default true.
+    /// Allow promoting a server outside the old primary's datacenter. Default true.
     pub allow_other_datacenter: bool,
-    /// Heartbeat of replicas that Quorate points. Default 500.
+    /// Replication heartbeat period that Quorate sets when it re-points a replica. Default 500.
     pub heartbeat_ms: u64,
-    /// Their connect retry. Default 1.
+    /// Connect retry interval that Quorate sets when it re-points a replica. Default 1.
     pub connect_retry_s: u64,
-    /// Rejoin a returned primary that holds nothing of its own. Default true.
+    /// Rejoin a returning old primary as a replica, if it has no transactions that the new primary lacks.
+    /// Default true.
     pub rejoin: bool,
-    /// Longest pause of writes in a switchover; then it is undone. Default 2000.
+    /// Maximum write pause in a switchover; if it is exceeded, the switchover is rolled back. Default 2000.
     pub switchover_pause_ms: u64,
-    /// A statement that has run for longer makes a switchover refuse. Default 500.
+    /// A switchover is refused while a statement on the primary has been running for longer than this.
+    /// Default 500.
     pub switchover_long_statement_ms: u64,
-    /// A member unreachable for so long counts no more for judging; 0: until `quorate forget` it does. Default 0.
+    /// Failure detection ignores a server that has been unreachable for this long; 0: the server counts until
+    /// `quorate forget`. Default 0.
     pub member_lost_after_ms: u64,
-    /// Shortest time between two [witnesses](adr/0005-a-witness.md) on a cluster, one at most while a primary stays silent; 0:
-    /// none. Default 60000.
+    /// Minimum interval between two [canary tests](adr/0005-a-witness.md) in a cluster, which restart one
+    /// replica's IO thread to test an unresponsive primary. At most one runs per outage; 0: no canary tests.
+    /// Default 60000.
     pub witness_pause_ms: u64,
-    /// Lag from which a replica counts as lagging. Default 10.
+    /// Lag at which a replica is reported as lagging. Default 10.
     pub lag_s: u64,
-    /// Audit entries kept. Default 10000.
+    /// Number of audit log entries to keep. Default 10000.
     pub audit_keep: u64,
-    /// Recoveries kept. Default 500.
+    /// Number of recovery records to keep. Default 500.
     pub recoveries_keep: u64,
-    /// Fewest acknowledgements of a semi-sync cluster. Default 1.
+    /// Minimum number of replicas that must acknowledge a commit in a semi-sync cluster. Default 1.
     pub semi_sync_acks: u32,
-    /// Semi-sync: fewer ackers would follow the new primary than a commit waits for. Default promote_unprotected.
+    /// What to do when the new primary would have fewer semi-sync replicas than a commit waits for. Default
+    /// promote_unprotected.
     pub on_too_few_ackers: TooFewAckers,
-    /// Datacenter of each server: `{"HOST": "dc1", "HOST:PORT": "dc2", "db-eu-*": "dc3"}`; the full address first, a pattern last.
-    /// Default empty.
+    /// Datacenter of each server: `{"HOST": "dc1", "HOST:PORT": "dc2", "db-eu-*": "dc3"}`. A full address
+    /// takes precedence over a host, and a host over a pattern. Default empty.
     pub datacenters: BTreeMap<String, String>,
-    /// A server that is not the primary takes clients' writes. Default close.
+    /// What to do about a writable server that is not the primary. Default close.
     #[serde(skip_serializing_if = "is_default")]
     pub on_writable_replica: OnWritableReplica,
-    /// Encryption of single clusters' channels, by name: `preferred`, `required` or `off`; else the nodes' files decide. Default
-    /// empty.
+    /// Replication TLS per cluster name: `preferred`, `required` or `off`. Other clusters use the setting in
+    /// the nodes' configuration files. Default empty.
     #[serde(skip_serializing_if = "is_default")]
     pub replication_tls: BTreeMap<String, ReplicationTls>,
-    /// Scheduled events when the primary changes. Default follow.
+    /// What to do with scheduled events when the primary changes. Default follow.
     #[serde(skip_serializing_if = "is_default")]
     pub scheduled_events: ScheduledEvents,
-    /// [Who is told](publishing.md) of what happens. Default empty.
+    /// [Hooks, webhooks and key-value stores](publishing.md) that are notified of events. Default empty.
     #[serde(skip_serializing_if = "is_default")]
     pub sinks: BTreeMap<String, Sink>,
-    /// Replicas of a source that is dead and not the primary. Default move.
+    /// What to do with the replicas of a dead intermediate source. Default move.
     #[serde(skip_serializing_if = "is_default")]
     pub on_dead_source: OnDeadSource,
-    /// Servers that one operation changes at the same time. Default 32.
+    /// Maximum number of servers that one operation changes in parallel. Default 32.
     #[serde(skip_serializing_if = "is_usual_moves")]
     pub moves_at_once: u32,
-    /// A program that is [asked](publishing.md#asked-before-a-failover) before an automatic failover. Default null.
+    /// A [pre-failover hook](publishing.md#asked-before-a-failover) that can veto an automatic failover.
+    /// Default null.
     #[serde(skip_serializing_if = "is_default")]
     pub ask_first: Option<AskFirst>,
-    /// Who acknowledges a semi-sync primary's commits. Default enough.
+    /// How Quorate manages which replicas acknowledge semi-sync commits. Default enough.
     #[serde(skip_serializing_if = "is_default")]
     pub semi_sync_ackers: Ackers,
-    /// A primary refuses writes though nobody asked it to. Default tell.
+    /// What to do about a primary that is unexpectedly read-only. Default tell.
     #[serde(skip_serializing_if = "is_default")]
     pub on_read_only_primary: OnReadOnlyPrimary,
     /// Region of each datacenter: `{"dc1": "eu", "dc2": "eu", "dc3": "us"}`. Default empty.
     #[serde(skip_serializing_if = "is_default")]
     pub regions: BTreeMap<String, String>,
-    /// Promote in another region than the old primary's. Default false.
+    /// Allow promoting a server outside the old primary's region. Default false.
     #[serde(skip_serializing_if = "is_default")]
     pub allow_other_region: bool,
-    /// The preferred server has caught up after a failover to another. Default switch_over.
+    /// What to do when a preferred server has caught up after a failover promoted another one. Default
+    /// switch_over.
     #[serde(skip_serializing_if = "is_default")]
     pub second_step: SecondStep,
-    /// A node without a leader for so long closes a primary that is [cut off with it](failover.md#who-is-promoted); `silence_ms`
-    /// must be longer by half a second; 0: never. Default 0.
+    /// A node that has had no leader for this long makes a primary read-only if it is [on the same side of a
+    /// partition](failover.md#who-is-promoted). `silence_ms` must be at least 500 ms longer; 0: never.
+    /// Default 0.
     #[serde(skip_serializing_if = "is_default")]
     pub demote_isolated_ms: u64,
-    /// Time between two [marks](moving.md#without-gtid) in the binlogs of primaries whose replicas replicate by file and position;
-    /// 0: none. Default 0.
+    /// Interval between [Pseudo-GTID markers](moving.md#without-gtid) in the binlog of a primary whose
+    /// replicas use file and position; 0: no markers. Default 0.
     #[serde(skip_serializing_if = "is_default")]
     pub binlog_marks_ms: u64,
-    /// By what lag is measured: `{"table": "percona.heartbeat"}`, written by pt-heartbeat, or `{"query": "SELECT ..."}` of one number,
-    /// seconds; null: what the servers say themselves. Default null.
+    /// How lag is measured: `{"table": "percona.heartbeat"}` for a pt-heartbeat table, or `{"query": "SELECT
+    /// ..."}` for a query that returns seconds; null: each replica's own figure. Default null.
     #[serde(skip_serializing_if = "is_default")]
     pub lag_by: Option<LagSource>,
-    /// A `SELECT` of a server's datacenter and, in a second column, its region; `datacenters` and `regions` come first. Default null.
+    /// A `SELECT` that returns a server's datacenter and, in a second column, its region. `datacenters` and
+    /// `regions` take precedence. Default null.
     #[serde(skip_serializing_if = "is_default")]
     pub datacenter_query: Option<String>,
-    /// No failover to a server that lags more by `lag_by`, unless `loss` is waived; 0: any lag. Default 0.
+    /// Do not fail over to a server whose lag, measured by `lag_by`, exceeds this, unless `loss` is waived;
+    /// 0: no limit. Default 0.
     #[serde(skip_serializing_if = "is_default")]
     pub failover_lag_max_s: u64,
     /// Interval of the probe write on an idle primary, which shows whether it can commit; 0: no probe writes. Default 1000.
@@ -376,14 +396,15 @@ pub struct Policy {
     /// Filters for the clusters in which the replicas of a dead intermediate source are moved automatically. Default `["*"]`.
     #[serde(skip_serializing_if = "filters::is_everything")]
     pub source_repair_clusters: Vec<Filter>,
-    /// A `SELECT` that the primary of a cluster without an alias answers with that alias. Default null.
+    /// A `SELECT` that returns a cluster's alias. It runs on the primary of each cluster that has none.
+    /// Default null.
     #[serde(skip_serializing_if = "is_default")]
     pub cluster_alias_query: Option<String>,
-    /// Aliases for clusters that have none, by a filter for the primary: `[["^db-orders", "orders"]]`; `cluster_alias_query` comes
-    /// first. Default empty.
+    /// Aliases for clusters that have none, selected by a filter on the primary: `[["^db-orders",
+    /// "orders"]]`. `cluster_alias_query` takes precedence. Default empty.
     #[serde(skip_serializing_if = "is_default")]
     pub cluster_aliases: Vec<(Filter, String)>,
-    /// A `SELECT` of a server's alias, which becomes its tag `quorate:alias`. Default null.
+    /// A `SELECT` that returns a server's alias, which is stored in its tag `quorate:alias`. Default null.
     #[serde(skip_serializing_if = "is_default")]
     pub server_alias_query: Option<String>,
 }
@@ -459,32 +480,33 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Every key with its value, those left out of the log included.
+    /// Returns every key with its value, including the defaults that are not serialized.
     pub fn keys(&self) -> Map<String, Value> {
         let Ok(Value::Object(mut keys)) = serde_json::to_value(self) else {
             unreachable!("a policy is a plain struct")
         };
         for (key, default, _) in ADDED {
-            let default = || serde_json::from_str(default).expect("tested");
+            let default =
+                || serde_json::from_str(default).expect("the defaults of added keys are valid JSON");
             keys.entry(*key).or_insert_with(default);
         }
         keys
     }
 
-    /// The feature level that every voter needs to understand it.
+    /// Returns the feature level that every voter needs in order to read this policy.
     pub fn level(&self) -> u32 {
         let written = serde_json::to_value(self).unwrap_or_default();
         let added = ADDED.iter().filter(|(key, ..)| written.get(key).is_some());
-        let of_sinks = self.sinks.values().any(Sink::uses_hook_selection).then_some(8);
-        added.map(|(.., level)| *level).chain(of_sinks).max().unwrap_or(1)
+        let sinks_level = self.sinks.values().any(Sink::uses_hook_selection).then_some(8);
+        added.map(|(.., level)| *level).chain(sinks_level).max().unwrap_or(1)
     }
 
-    /// Whether servers have datacenters.
+    /// Returns whether the policy assigns datacenters to servers.
     pub fn knows_datacenters(&self) -> bool {
         !self.datacenters.is_empty() || self.datacenter_query.is_some()
     }
 
-    /// The keys whose value differs in `to`, in words: `lag_s 10 -> 30`.
+    /// Describes each key whose value differs in `to`, such as `lag_s 10 -> 30`.
     pub fn changes(&self, to: &Self) -> Vec<String> {
         let (before, after) = (self.keys(), to.keys());
         let changed = after.iter().filter(|(key, value)| before.get(*key) != Some(value));

@@ -1,9 +1,8 @@
-//! Queries of people's own, which policy has servers answer.
+//! Validation of the user-defined SQL queries in the policy.
 
-/// Longest one.
 const QUERY_MAX: usize = 1_000;
 
-/// Why it cannot be asked, as the end of a sentence about it.
+/// Checks that `sql` is one short `SELECT`. The error completes a sentence whose subject is the query.
 pub fn check(sql: &str) -> Result<(), &'static str> {
     match sql.split_whitespace().next() {
         _ if sql.len() > QUERY_MAX => Err("has more than 1000 characters"),

@@ -1,69 +1,75 @@
-//! Encryption of replication channels: what is wished, and what a channel is given when it is pointed at another source.
+//! Chooses the TLS settings of a replication channel when it is pointed at another source.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Whether channels that Quorate points are encrypted.
+/// Whether Quorate enables TLS on the channels that it configures.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicationTls {
-    /// Where the source offers it.
+    /// Use TLS if the source offers it.
     #[default]
     Preferred,
-    /// Always: from a source without it a replica receives nothing.
+    /// Always use TLS. A replica cannot replicate from a source that lacks it.
     Required,
-    /// Never.
+    /// Never use TLS.
     Off,
 }
 
-/// Options of a channel beside its switch, under the names of `CHANGE REPLICATION SOURCE TO` without their first word: `SSL_CA`.
-/// Paths are the replica's own.
+/// A channel's TLS options other than `SOURCE_SSL` itself. The keys are those of `CHANGE REPLICATION SOURCE
+/// TO` without the first word, such as `SSL_CA`. Paths refer to the replica's host.
 pub type TlsOptions = BTreeMap<String, String>;
 
-/// What is known when a server is pointed at a source.
+/// The known TLS state of a replica and its new source.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Known {
-    /// Whether the source offers TLS; `None`: not seen yet.
+    /// Whether the source offers TLS, or `None` if that has not been observed yet.
     pub offered: Option<bool>,
-    /// Whether the channel, which keeps what is not named, uses it now; `None` where there is no channel yet.
+    /// Whether the channel uses TLS now, or `None` if there is no channel yet. An existing channel keeps any
+    /// option that is not set.
     pub in_use: Option<bool>,
-    /// What a new channel is given: what this server's channel had before it became a primary, else what its fellows have.
+    /// The options for a new channel: those that this server used before it became a primary, or else those
+    /// of the other replicas.
     pub before: Option<TlsOptions>,
 }
 
-/// What is named when a channel is pointed.
+/// The TLS settings to send when a channel is re-pointed.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Choice {
-    /// The switch; `None`: it stays as it is.
+    /// Whether to enable TLS. `None` leaves the setting unchanged.
     pub on: Option<bool>,
-    /// Options beside it; what is not named stays.
+    /// The options to set. All others keep their values.
     pub options: TlsOptions,
-    /// Whether it may be given up where the encrypted connection fails: nobody asked for it, and none was there before.
+    /// Whether the channel may fall back to plain text if TLS fails. This is allowed only if TLS was neither
+    /// requested nor used before.
     pub may_fall_back: bool,
 }
 
-/// Chooses. A channel keeps its authority and whether it checks its source; only a new one is told them.
-pub fn choose(wish: ReplicationTls, known: &Known, of_file: &TlsOptions) -> Choice {
+/// Chooses the TLS settings. An existing channel keeps its CA and its certificate verification; only a new
+/// channel inherits them from `known.before`.
+pub fn choose(mode: ReplicationTls, known: &Known, configured: &TlsOptions) -> Choice {
     let was_on = known.in_use == Some(true) || known.in_use.is_none() && known.before.is_some();
-    let on = match wish {
+    let on = match mode {
         ReplicationTls::Required => Some(true),
         ReplicationTls::Off => Some(false),
-        // Always asking for it fails where the source has none (2026), also where it was in use with the last one.
+        // Requesting TLS from a source without it fails with error 2026, even if the channel used TLS with
+        // its previous source.
         ReplicationTls::Preferred => known.offered.or(known.in_use.is_none().then_some(was_on)),
     };
     let options = match (on, known.in_use) {
         (Some(false), _) | (None, _) => TlsOptions::new(),
-        // Its own stay. What the node's file names is for all.
-        (Some(true), Some(_)) => of_file.clone(),
+        // An existing channel keeps its own options. Those from the node's configuration apply to every
+        // channel.
+        (Some(true), Some(_)) => configured.clone(),
         (Some(true), None) => {
             let mut options = known.before.clone().unwrap_or_default();
-            options.extend(of_file.clone());
+            options.extend(configured.clone());
             options
         }
     };
     let may_fall_back =
-        on == Some(true) && wish == ReplicationTls::Preferred && !was_on && of_file.is_empty();
+        on == Some(true) && mode == ReplicationTls::Preferred && !was_on && configured.is_empty();
     Choice { on, options, may_fall_back }
 }
 
@@ -76,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_is_used_where_the_source_offers_it_and_never_asked_of_one_that_has_none() {
+    fn preferred_tls_follows_what_the_source_offers() {
         let none = TlsOptions::new();
         for in_use in [None, Some(false), Some(true)] {
             for offered in [true, false] {
@@ -89,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_was_not_seen_changes_nothing_of_a_channel() {
+    fn an_unobserved_source_leaves_the_channel_unchanged() {
         let known = |in_use, before| Known { offered: None, in_use, before };
         let choice = |known| choose(ReplicationTls::Preferred, &known, &TlsOptions::new());
         assert_eq!(choice(known(Some(true), None)), Choice::default());
@@ -100,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_channel_gets_the_authority_of_the_old_one_and_is_never_silently_plain() {
+    fn a_new_channel_inherits_the_ca_and_does_not_fall_back() {
         let before = options(&[("SSL_CA", "/etc/ca.pem"), ("SSL_VERIFY_SERVER_CERT", "1")]);
         let known = Known { offered: Some(true), in_use: None, before: Some(before.clone()) };
         let choice = choose(ReplicationTls::Preferred, &known, &TlsOptions::new());

@@ -1,15 +1,16 @@
-//! What a server leaves out of its binlog, and its scheduled events.
+//! A server's binlog filters and scheduled events.
 
 use serde::{Deserialize, Serialize};
 
 use super::gtid::GtidSet;
 
-/// Read by an inventory only.
+/// The binlog filters and scheduled events of a server. Only a full inventory reads them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routine {
-    /// `binlog_do_db` and `binlog_ignore_db`, in words; empty where everything is logged.
+    /// A description of `binlog_do_db` and `binlog_ignore_db`. Empty if everything is logged.
     pub unlogged: String,
-    /// Scheduled events in any status. An account sees those of databases in which it has the privilege EVENT.
+    /// Scheduled events in any status. An account sees only the events of databases on which it has the
+    /// `EVENT` privilege.
     pub events: Vec<ScheduledEvent>,
     /// The server's clock when the events were read, in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -55,11 +56,9 @@ pub enum EventStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScheduledEvent {
-    /// Its database.
     pub database: String,
-    /// Its name there.
     pub name: String,
-    /// With whose rights it runs: `USER@HOST`.
+    /// The account whose privileges the event runs with: `USER@HOST`.
     pub definer: String,
     /// Its status on the server on which it was read.
     pub status: EventStatus,

@@ -1,4 +1,4 @@
-//! Who a server is: flavour, version, identity (P11).
+//! The flavor, version and identity of a database server (P11).
 
 use std::{fmt, str::FromStr};
 
@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{address::Address, words::tame};
 
-/// The two dialects Quorate speaks. They share a protocol and little else.
+/// The two kinds of server that Quorate supports. They share the client protocol, but their replication
+/// differs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Flavor {
     /// Oracle MySQL and its close relatives (Percona Server).
     MySql,
-    /// MariaDB.
     MariaDb,
 }
 
@@ -25,7 +25,8 @@ impl fmt::Display for Flavor {
     }
 }
 
-/// A server's name inside Quorate: `server_uuid` on MySQL, an id chosen at adoption on MariaDB. Never an address.
+/// Quorate's id for a server: `server_uuid` on MySQL, and an id assigned at adoption on MariaDB. It is never
+/// an address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ServerId(pub String);
@@ -36,7 +37,7 @@ impl fmt::Display for ServerId {
     }
 }
 
-/// A cluster's own id; outlives its primary.
+/// A cluster's id, which stays the same when the primary changes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId(pub String);
@@ -47,37 +48,38 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// What a server says of itself, as far as its flavour says it.
+/// The identifiers that a server reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Dialect.
     pub flavor: Flavor,
     /// `@@server_uuid` (MySQL only).
     pub server_uuid: Option<String>,
     /// `@@server_id`, unique within a replication topology.
     pub server_id: u32,
-    /// `@@server_uid` (MariaDB 10.11 and later); `None` where the server says `unknown` (it derives from the
-    /// network card, which a container may not have).
+    /// `@@server_uid` (MariaDB 10.11 and later). `None` if the server reports `unknown`: the value is derived
+    /// from the network card, which a container may not have.
     pub server_uid: Option<String>,
 }
 
 impl Identity {
-    /// Whether both have what does not depend on a machine's network card: flavour, `server_id`, `server_uuid`.
-    pub fn is_alike(&self, seen: &Identity) -> bool {
-        (self.flavor, self.server_id, &self.server_uuid) == (seen.flavor, seen.server_id, &seen.server_uuid)
+    /// Returns whether flavor, `server_id` and `server_uuid` are equal. `server_uid` is ignored, because it
+    /// depends on the host's network card.
+    pub fn is_alike(&self, observed: &Identity) -> bool {
+        (self.flavor, self.server_id, &self.server_uuid)
+            == (observed.flavor, observed.server_id, &observed.server_uuid)
     }
 
-    /// Whether `seen` can be the server that was bound under `self`. A part that either side does not know is no
-    /// evidence against it.
-    pub fn matches(&self, seen: &Identity) -> bool {
+    /// Returns whether `observed` can be the server that was recorded as `self`. An identifier that either
+    /// side lacks is not a mismatch.
+    pub fn matches(&self, observed: &Identity) -> bool {
         let agrees = |a: &Option<String>, b: &Option<String>| match (a, b) {
             (Some(a), Some(b)) => a == b,
             _ => true,
         };
-        self.flavor == seen.flavor
-            && self.server_id == seen.server_id
-            && agrees(&self.server_uuid, &seen.server_uuid)
-            && agrees(&self.server_uid, &seen.server_uid)
+        self.flavor == observed.flavor
+            && self.server_id == observed.server_id
+            && agrees(&self.server_uuid, &observed.server_uuid)
+            && agrees(&self.server_uid, &observed.server_uid)
     }
 }
 
@@ -94,7 +96,7 @@ impl fmt::Display for Identity {
     }
 }
 
-/// Which software keeps servers alike without Quorate, and elects among them.
+/// A replication technology that handles its own failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AllianceKind {
@@ -113,16 +115,15 @@ impl fmt::Display for AllianceKind {
     }
 }
 
-/// A group of servers that replicates and elects by itself, as one of its members tells of it.
+/// A Group Replication or Galera group, as one of its members reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alliance {
-    /// Whose.
     pub kind: AllianceKind,
-    /// Its name or id.
+    /// The group's name or id.
     pub name: String,
-    /// How this member stands in it, in its own words.
+    /// This member's state, as the server reports it.
     pub state: String,
-    /// Where its members listen, this one included, as far as they say.
+    /// The reported addresses of the members, including this one.
     pub members: Vec<Address>,
 }
 
@@ -132,17 +133,16 @@ impl fmt::Display for Alliance {
     }
 }
 
-/// A server version: three numbers; what follows them is kept by `text` for display only.
+/// A server version. Only the three numbers are compared; the full text is kept for display.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
-    /// E.g. `(9, 7, 4)`.
+    /// For example `(9, 7, 4)`.
     pub number: (u16, u16, u16),
-    /// As the server printed it.
+    /// The version as the server reported it.
     pub text: String,
 }
 
 impl Version {
-    /// Whether this version is at least `number`.
     pub fn at_least(&self, number: (u16, u16, u16)) -> bool {
         self.number >= number
     }
@@ -153,18 +153,19 @@ impl Version {
     }
 }
 
-/// Whether a version is that of MaxScale's `binlogrouter`, which keeps the binlogs of a MariaDB server, serves them by GTID, and holds
-/// no data. The numbers before the word are those of its oldest server.
+/// Returns whether a version string belongs to MaxScale's `binlogrouter`, which stores a MariaDB server's
+/// binlogs, serves them by GTID, and holds no data. Its version numbers are those of the oldest server behind
+/// it.
 pub fn names_a_binlog_server(version: &str) -> bool {
     version.contains("-BinlogRouter")
 }
 
-/// A version text without three leading numbers.
+/// The error for a version string that does not begin with three numbers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` does not begin with a server version such as 8.4.2")]
 pub struct VersionError(String);
 
-/// Longest text of a version that is kept; packagers' run to some 60 characters.
+/// The longest version string that is kept. Those of distribution packages reach about 60 characters.
 const TEXT_MAX: usize = 120;
 
 impl FromStr for Version {
@@ -172,7 +173,7 @@ impl FromStr for Version {
 
     fn from_str(text: &str) -> Result<Self, VersionError> {
         let fail = || VersionError(tame(text, 80));
-        // MariaDB before 11 may prefix `5.5.5-` for old replicas' sake.
+        // MariaDB before 11 may add the prefix `5.5.5-` for compatibility with old replicas.
         let body = text.strip_prefix("5.5.5-").unwrap_or(text);
         let mut parts = body.splitn(3, '.');
         let mut next = || -> Result<u16, VersionError> {
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_part_of_an_identity_is_no_evidence() {
+    fn a_missing_identifier_is_not_a_mismatch() {
         let bound = Identity {
             flavor: Flavor::MariaDb,
             server_uuid: None,

@@ -12,7 +12,7 @@ fn every_number_has_an_upper_bound() {
             let Ok(policy) = serde_json::from_value::<Policy>(wrong.into()) else { continue };
             match policy.check() {
                 Err(why) => assert!(why.contains(&format!("`{key}`")) || huge < 1 << 40, "{key}: {why}"),
-                // The largest of 32 bits is 50 days.
+                // `u32::MAX` milliseconds are only 50 days.
                 Ok(()) => assert!(huge == u64::from(u32::MAX) && key.ends_with("_ms"), "{key} = {huge}"),
             }
         }
@@ -20,9 +20,9 @@ fn every_number_has_an_upper_bound() {
 }
 
 #[test]
-fn what_the_first_release_does_not_know_is_written_only_where_it_is_set() {
+fn added_keys_are_serialized_only_when_set() {
     let written = serde_json::to_value(Policy::default()).unwrap();
-    assert_eq!(written.as_object().unwrap().len(), 35, "a new key belongs into ADDED");
+    assert_eq!(written.as_object().unwrap().len(), 35, "a new key must be listed in ADDED_KEYS");
     for (key, default, level) in ADDED {
         assert!(written.get(key).is_none(), "{key}");
         let one = Map::from_iter([((*key).to_owned(), serde_json::from_str(default).unwrap())]);
@@ -30,13 +30,13 @@ fn what_the_first_release_does_not_know_is_written_only_where_it_is_set() {
         assert!(*level > 1, "{key}");
     }
     assert_eq!(Policy::default().level(), 1);
-    let told = Policy { on_writable_replica: OnWritableReplica::Tell, ..Policy::default() };
-    assert_eq!(told.level(), 2);
-    assert_eq!(Policy::default().changes(&told), [r#"on_writable_replica "close" -> "tell""#]);
+    let changed = Policy { on_writable_replica: OnWritableReplica::Tell, ..Policy::default() };
+    assert_eq!(changed.level(), 2);
+    assert_eq!(Policy::default().changes(&changed), [r#"on_writable_replica "close" -> "tell""#]);
 }
 
 #[test]
-fn a_change_of_policy_is_told_by_key() {
+fn policy_changes_are_described_per_key() {
     let before = Policy::default();
     let datacenters = BTreeMap::from([("db1".to_owned(), "dc1".to_owned())]);
     let after = Policy { lag_s: 30, datacenters, ..Policy::default() };

@@ -8,19 +8,19 @@ use crate::model::{
     sinks::{self, AskFirst},
 };
 
-/// Longest time that a policy may name: 366 days.
+/// The longest duration in a policy: 366 days.
 const TIME_MS_MAX: u64 = 366 * 86_400_000;
-/// Most audit entries, recoveries, or recoveries of the breaker.
+/// The upper bound of `audit_keep`, `recoveries_keep`, `breaker_recoveries` and `moves_at_once`.
 const KEPT_MAX: u64 = 100_000;
-/// Most acknowledgements (MySQL 8.4 manual, `rpl_semi_sync_source_wait_for_replica_count`).
+/// The upper bound of `semi_sync_acks` (MySQL 8.4 manual, `rpl_semi_sync_source_wait_for_replica_count`).
 const ACKS_MAX: u64 = 65_535;
-/// Most entries of `datacenters`.
+/// The maximum number of entries in `datacenters`, `regions` and `replication_tls`.
 const SERVERS_MAX: usize = 10_000;
-/// Longest address or name of a datacenter.
+/// The longest key or value in those maps.
 const NAME_MAX: usize = 300;
 
 impl Policy {
-    /// Checks the values against each other; the message names the key.
+    /// Validates each value and the constraints between values. The error message names the key.
     pub fn check(&self) -> Result<(), String> {
         let at_least = |key: &str, value: u64, least: u64| match value >= least {
             true => Ok(()),
@@ -77,9 +77,9 @@ impl Policy {
 
     /// Checks the upper bounds, so that adding a value to a timestamp cannot overflow.
     fn check_most(&self) -> Result<(), String> {
-        let within = |key: &str, value: u64, most: u64| match value <= most {
+        let within = |key: &str, value: u64, max: u64| match value <= max {
             true => Ok(()),
-            false => Err(format!("policy key `{key}` is {value}; it must be at most {most}")),
+            false => Err(format!("policy key `{key}` is {value}; it must be at most {max}")),
         };
         for (key, value) in self.times_ms() {
             within(key, value, TIME_MS_MAX)?;
@@ -97,13 +97,15 @@ impl Policy {
             || self.replication_tls.keys().any(|name| name.len() > NAME_MAX)
         {
             return Err(format!(
-                "policy key `replication_tls` may have {SERVERS_MAX} entries, with names of {NAME_MAX} characters"
+                "policy key `replication_tls` allows at most {SERVERS_MAX} entries, with names of at \
+                 most {NAME_MAX} characters"
             ));
         }
         for (key, names) in [("datacenters", &self.datacenters), ("regions", &self.regions)] {
             if names.len() > SERVERS_MAX || names.iter().any(long) {
                 return Err(format!(
-                    "policy key `{key}` may have {SERVERS_MAX} entries, of {NAME_MAX} characters on each side"
+                    "policy key `{key}` allows at most {SERVERS_MAX} entries, with keys and values \
+                     of at most {NAME_MAX} characters"
                 ));
             }
         }
