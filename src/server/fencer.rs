@@ -1,7 +1,7 @@
-//! Every node's part of a standing order: a server that answers and takes writes, and is not the primary, is fenced at once, by
-//! whoever hears it first.
+//! Fences writable servers that are not the primary. This runs on every node, so that the first node to reach
+//! such a server fences it at once.
 //!
-//! Each execution follows a read barrier (P1): a node that cannot reach the leader fences nobody.
+//! Each fence follows a read barrier (P1), so a node that cannot reach the leader fences nothing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,29 +22,30 @@ use crate::{
     server::{driver::Driver, group::SELF, tools::Tools},
 };
 
-/// Bound of one attempt.
+/// Timeout of one fence attempt.
 const ATTEMPT: Duration = Duration::from_secs(5);
-/// Bound of reading the primary beside which a server takes writes: a busy machine takes its time for a new connection.
+/// Timeout for reading the primary when a second server is writable. A busy machine can be slow to accept a
+/// connection.
 const READ: Duration = Duration::from_secs(3);
-/// A server that was not heard taking writes for so long begins anew, milliseconds.
+/// If a server has not been seen writable for this long, its writable time is counted from zero again.
 const FORGOTTEN_MS: u64 = 5_000;
 
-/// Fences servers that are no primaries.
+/// Fences servers that are not the primary.
 #[derive(Clone)]
 pub struct Fencer {
     tools: Tools,
     busy: Arc<Mutex<BTreeSet<ServerId>>>,
-    /// Since when each server was heard taking writes beside a primary, and when last.
+    /// For each writable server that is not the primary, when it was first and last seen writable.
     beside: Arc<Mutex<BTreeMap<ServerId, (u64, u64)>>>,
 }
 
 impl Fencer {
-    /// A fencer of this node.
     pub fn new(tools: Tools) -> Self {
         Self { tools, busy: Arc::default(), beside: Arc::default() }
     }
 
-    /// A server answered that an order is about, or that takes writes and is not the primary.
+    /// Handles a probe response from a server that has a pending fence, or that is writable and not the
+    /// primary.
     pub fn answered(&self, server: &ServerId, facts: &ServerFacts) {
         let writable = facts.writable();
         let Some(order) = self.tools.read(|state| state.order_of(server).cloned()) else {
@@ -53,8 +54,8 @@ impl Fencer {
         if !writable && order.stage != OrderStage::Waiting || planted(Mistake::ReturnedPrimaryLeftWritable) {
             return;
         }
-        // A replica that takes no writes has readers, whom a fence would cut off. One that is only offline has none: it is in the middle
-        // of a fence, which may have been given up.
+        // A read-only replica has readers, which a fence would disconnect. A server that is only in
+        // `offline_mode` has none: it is halfway through a fence that may have been aborted.
         let fence = !facts.read_only || order.cause == Cause::Replaced;
         self.once(server, move |this| async move {
             match fence {
@@ -64,7 +65,7 @@ impl Fencer {
         });
     }
 
-    /// Does that about a server, unless something is being done about it.
+    /// Spawns `work` for a server, unless other work on that server is running.
     fn once<F: Future<Output = ()> + Send + 'static>(
         &self,
         server: &ServerId,
@@ -80,38 +81,45 @@ impl Fencer {
         });
     }
 
-    /// No order is about it yet: there is one as soon as the primary is seen to take writes as well.
+    /// Handles a writable server that has no pending fence. One is requested if the primary turns out to be
+    /// writable too.
     fn takes_writes(&self, server: &ServerId, facts: &ServerFacts) {
-        let Some(beside) = self.tools.read(|state| place::beside(state, server, facts)) else { return };
-        if self.heard_for_ms(server) < if beside.detached { place::DETACHED_FOR_MS } else { 0 } {
+        let Some(second_writer) = self.tools.read(|state| place::beside(state, server, facts)) else {
+            return;
+        };
+        if self.heard_for_ms(server) < if second_writer.detached { place::DETACHED_FOR_MS } else { 0 } {
             return;
         }
         let id = server.clone();
-        self.once(server, move |this| async move { this.order(&id, &beside).await });
+        self.once(server, move |this| async move { this.order(&id, &second_writer).await });
     }
 
     fn heard_for_ms(&self, server: &ServerId) -> u64 {
         let now_ms = self.tools.now_ms();
-        let mut heard = self.beside.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.retain(|_, (_, last)| now_ms.saturating_sub(*last) < FORGOTTEN_MS);
-        let (since, last) = heard.entry(server.clone()).or_insert((now_ms, now_ms));
+        let mut writers = self.beside.lock().unwrap_or_else(PoisonError::into_inner);
+        writers.retain(|_, (_, last)| now_ms.saturating_sub(*last) < FORGOTTEN_MS);
+        let (since, last) = writers.entry(server.clone()).or_insert((now_ms, now_ms));
         *last = now_ms;
         now_ms.saturating_sub(*since)
     }
 
-    async fn order(&self, server: &ServerId, beside: &Beside) {
-        let read = self.tools.ports.servers.read(&beside.primary.address);
+    async fn order(&self, server: &ServerId, second_writer: &Beside) {
+        let read = self.tools.ports.servers.read(&second_writer.primary.address);
         let Some(Ok(primary)) = self.tools.within(READ, read).await else {
-            return tracing::warn!(%server, "it takes writes, and the primary could not be read: it is left as it is");
+            return tracing::warn!(%server, "a server other than the primary is writable, but is not fenced because the primary \
+                 could not be read");
         };
-        let Some(change) = beside.order(server, &primary) else { return };
+        let Some(change) = second_writer.order(server, &primary) else { return };
         match self.tools.group.submit(change, SELF, None).await {
-            Ok((_, outcome)) => tracing::warn!(%server, ?outcome, "it takes writes beside the primary"),
+            Ok((_, outcome)) => {
+                tracing::warn!(%server, ?outcome, "a second server is writable besides the primary; requested its fence")
+            }
             Err(error) => {
-                return tracing::warn!(%server, %error, "it takes writes beside the primary, and no order is recorded yet");
+                return tracing::warn!(%server, %error, "a second server is writable besides the primary, but the request to fence it \
+                     could not be committed");
             }
         }
-        // The next look at it is a second away, and its clients write on.
+        // Fence now: the next probe is a second away, and clients keep writing meanwhile.
         let _ = self.tools.ports.log.read_barrier().await;
         let order = self.tools.read(|state| state.order_of(server).cloned());
         if let Some(order) = order.filter(|order| order.stage == OrderStage::Waiting) {
@@ -127,17 +135,18 @@ impl Fencer {
             Ok(end) => end,
             Err(_) if !driver.stands() => return,
             Err(why) => {
-                return tracing::warn!(server = %order.target.address, %why, "it cannot be fenced by this node");
+                return tracing::warn!(server = %order.target.address, %why, "this node could not fence the server");
             }
         };
-        tracing::warn!(order = order.id, step = %step, end = %end, "{}", order.cause.subject());
+        tracing::warn!(order = order.id, step = %step, end = %end, "fence attempt finished: {}", order.cause.subject());
         if end.is_done() && order.stage == OrderStage::Waiting {
             self.advance(&order).await;
             self.record(&order, &step, &end, began_ms).await;
         }
     }
 
-    /// What the fence did besides, and what it does not hold, belongs into the record of the recovery that it came from.
+    /// Adds the fence's notes (its side effects, and writers that it cannot stop) to the record of the
+    /// recovery that required it.
     async fn record(&self, order: &StandingOrder, step: &Step, end: &StepEnd, began_ms: u64) {
         let has_more = matches!(end, StepEnd::Done(report) if !report.note.is_empty());
         let Some(recovery) = order.of_recovery().filter(|_| has_more) else { return };
@@ -154,15 +163,15 @@ impl Fencer {
         };
         let change = Change::RecordSteps { recovery, steps: vec![record] };
         if let Err(error) = self.tools.group.submit(change, SELF, None).await {
-            tracing::info!(recovery, %error, %end, "what its fence met is not recorded");
+            tracing::info!(recovery, %error, %end, "could not add the fence's result to the recovery record");
         }
     }
 
-    /// It is seen read-only.
+    /// Records in the log that the server is fenced.
     async fn advance(&self, order: &StandingOrder) {
         let change = Change::AdvanceOrder { order: order.id, stage: OrderStage::Fenced };
         if let Err(error) = self.tools.group.submit(change, SELF, None).await {
-            tracing::warn!(order = order.id, %error, "its fencing is not recorded yet");
+            tracing::warn!(order = order.id, %error, "the server is read-only, but that could not be recorded in the log yet");
         }
     }
 }

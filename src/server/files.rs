@@ -1,11 +1,11 @@
-//! How many files this process may have open. Connections are files too.
+//! The process's limit on open files, which also limits its connections.
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// What is assumed where the system does not say, or says that there is no bound.
+/// The limit that is assumed if the system reports none.
 const PLENTY: u64 = 1 << 20;
 
-/// Raises the limit as far as it may be raised, and tells it.
+/// Raises the soft limit to the hard limit if possible, and returns the limit in effect.
 pub fn most() -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     let raised = rustix::process::Rlimit { current: limit.maximum, ..limit };

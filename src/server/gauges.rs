@@ -1,4 +1,4 @@
-//! What a node knows of itself, for monitors: how late its own work is, its log, its certificates, its disk.
+//! The node's own metrics: event loop delay, Raft log, certificate expiry and disk space.
 
 use std::{
     path::PathBuf,
@@ -17,49 +17,58 @@ use crate::{
     web::metrics::{Gauge, Gauges},
 };
 
-/// How often the node's own thread is tried, and for how long its worst is told.
+/// Interval at which the event loop's delay is sampled.
 const TRIED_EVERY: Duration = Duration::from_millis(100);
+/// Length of the window over which the maximum delay is kept.
 const TOLD_FOR: Duration = Duration::from_secs(60);
 
-/// Tells them for this node. To be called where the node's own work is done: it is that whose lateness counts.
+/// Returns the function that collects this node's metrics. Call it on the runtime of the node's tasks,
+/// because it measures that runtime's delay.
 pub fn of(raft: &Raft, data_dir: PathBuf, client_cert: Option<PathBuf>) -> Gauge {
-    let late = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
-    tokio::spawn(try_again_and_again(late.clone()));
+    let max_delay_us = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
+    tokio::spawn(try_again_and_again(max_delay_us.clone()));
     let raft = raft.clone();
     Arc::new(move || {
         let status = raft.status();
         let newest = status.last_log.unwrap_or_default();
-        let lacks =
+        let peer_lag =
             status.peers.iter().filter_map(|(id, peer)| Some((*id, newest.saturating_sub(peer.matched?))));
         let unix = |end: SystemTime| end.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let of_node = raft.certificate_expires().map(|end| ("node", unix(end)));
-        let of_client = client_cert.as_deref().and_then(config::certificate_ends);
+        let node_expiry = raft.certificate_expires().map(|end| ("node", unix(end)));
+        let client_expiry = client_cert.as_deref().and_then(config::certificate_ends);
         let disk = rustix::fs::statvfs(&data_dir).ok();
         let seconds = |micros: u64| micros as f64 / 1e6;
         Gauges {
             term: status.leadership.term,
             log_index: newest,
             applied: status.applied.unwrap_or_default(),
-            peers_lack: lacks.collect(),
+            peers_lack: peer_lag.collect(),
             syncs: raft.sync_stats().map(|s| (s.count, seconds(s.last_us), seconds(s.max_us))),
-            late_s: late.iter().map(|late| late.load(Ordering::Relaxed)).max().map_or(0.0, seconds),
-            certificates: of_node.into_iter().chain(of_client.map(|end| ("client", unix(end)))).collect(),
+            late_s: max_delay_us
+                .iter()
+                .map(|max_delay_us| max_delay_us.load(Ordering::Relaxed))
+                .max()
+                .map_or(0.0, seconds),
+            certificates: node_expiry
+                .into_iter()
+                .chain(client_expiry.map(|end| ("client", unix(end))))
+                .collect(),
             disk_free: disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
         }
     })
 }
 
-/// Keeps the worst of this minute and of the last one, in microseconds.
-async fn try_again_and_again(late: Arc<[AtomicU64; 2]>) {
-    let mut turned = Instant::now();
+/// Records the maximum timer delay of the current and the previous window, in microseconds.
+async fn try_again_and_again(max_delay_us: Arc<[AtomicU64; 2]>) {
+    let mut window_start = Instant::now();
     loop {
         let due = Instant::now() + TRIED_EVERY;
         sleep(TRIED_EVERY).await;
-        let by = u64::try_from(due.elapsed().as_micros()).unwrap_or(u64::MAX);
-        if turned.elapsed() >= TOLD_FOR {
-            turned = Instant::now();
-            late[1].store(late[0].swap(0, Ordering::Relaxed), Ordering::Relaxed);
+        let delay_us = u64::try_from(due.elapsed().as_micros()).unwrap_or(u64::MAX);
+        if window_start.elapsed() >= TOLD_FOR {
+            window_start = Instant::now();
+            max_delay_us[1].store(max_delay_us[0].swap(0, Ordering::Relaxed), Ordering::Relaxed);
         }
-        late[0].fetch_max(by, Ordering::Relaxed);
+        max_delay_us[0].fetch_max(delay_us, Ordering::Relaxed);
     }
 }

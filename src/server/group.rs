@@ -1,4 +1,5 @@
-//! Proposing to the group: commands get their log time, wall time, proposer and term here, and nowhere else.
+//! Proposes changes to the Raft group. This is the only place where commands get their log time, wall time,
+//! proposer and term.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -12,7 +13,7 @@ use crate::{
     server::ports::Ports,
 };
 
-/// The name under which Quorate itself acts.
+/// The user name recorded for changes that Quorate makes automatically.
 pub const SELF: &str = "quorate";
 
 /// A leader's log time: the state's last time when the term began, plus its own CLOCK_BOOTTIME progress (P10).
@@ -23,7 +24,7 @@ struct LogClock {
     began_ms: u64,
 }
 
-/// This node's voice in the group.
+/// This node's interface for proposing changes to the group.
 pub struct Group {
     ports: Ports,
     clock: Mutex<LogClock>,
@@ -32,15 +33,13 @@ pub struct Group {
 /// Why a submission has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
-    /// Nobody leads.
-    #[error(
-        "no leader is known: fewer than a majority of the nodes can reach each other, or an election is under way"
-    )]
+    /// No leader is known.
+    #[error("no leader is known: the nodes have no quorum, or an election is in progress")]
     NoLeader,
-    /// It was not proposed.
+    /// The change was not proposed.
     #[error("{0}")]
     Refused(ProposeError),
-    /// Its fate is open.
+    /// The change may or may not have been committed.
     #[error("{0}")]
     Unknown(String),
 }
@@ -56,12 +55,11 @@ impl From<ProposeError> for SubmitError {
 }
 
 impl Group {
-    /// The voice of the node that has these ports.
     pub fn new(ports: Ports) -> Self {
         Self { ports, clock: Mutex::default() }
     }
 
-    /// Proposes as the leader of `term`; fails when this node is not.
+    /// Proposes a change as the leader of `term`. Fails if this node is not that leader.
     pub async fn propose(
         &self,
         term: u64,
@@ -77,19 +75,19 @@ impl Group {
         self.ports.log.propose(term, command).await
     }
 
-    /// The refusal of a change that not every voter may understand yet.
+    /// Refuses a change that needs a higher feature level than the group has.
     fn above_level(&self, change: &Change) -> Option<Outcome> {
         let (needs, has) = (change.level(), self.ports.log.read(|state| state.feature_level));
         (needs > has).then_some(Outcome::Refused(Refusal::FeatureLevel { needs, has }))
     }
 
-    /// The refusal of what would change servers, on a node that only observes.
+    /// Refuses a change that would modify servers, if this node runs with `--observe-only`.
     fn only_observed(&self, change: &Change) -> Option<Outcome> {
         let refused = self.ports.servers.only_observed() && change.begins_something();
         refused.then_some(Outcome::Refused(Refusal::OnlyObserves))
     }
 
-    /// Submits through whoever leads: here when this node does, else over the leader's peer service.
+    /// Submits a change: proposes it if this node is the leader, and otherwise forwards it to the leader.
     pub async fn submit(
         &self,
         change: Change,
@@ -103,8 +101,8 @@ impl Group {
         }
         let leader = leadership.leader.ok_or(SubmitError::NoLeader)?;
         let request_id = request_id.filter(|_| !planted(Mistake::RequestIdNotForwarded));
-        let answer = self.ports.peers.submit(leader, change, by.to_owned(), request_id).await;
-        answer.map_err(SubmitError::Unknown)
+        let response = self.ports.peers.submit(leader, change, by.to_owned(), request_id).await;
+        response.map_err(SubmitError::Unknown)
     }
 
     async fn stamp(
@@ -116,7 +114,7 @@ impl Group {
     ) -> Result<Command, ProposeError> {
         let known = self.clock.lock().unwrap_or_else(PoisonError::into_inner).term == term;
         if !known {
-            // The state's last time is only known once everything before this term is applied.
+            // The last log time is known only after all entries of earlier terms are applied.
             self.ports.log.read_barrier().await.map_err(|_| ProposeError::NoQuorum)?;
             let base_ms = self.ports.log.read(|state| state.log_time_ms);
             let mut clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
@@ -140,7 +138,8 @@ impl Group {
         })
     }
 
-    /// Log time now, as the leader of `term` would stamp it; `None` before its first proposal.
+    /// Returns the current log time as the leader of `term` would stamp it, or `None` before that leader's
+    /// first proposal.
     pub fn log_now_ms(&self, term: u64) -> Option<u64> {
         let clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
         let elapsed_ms = || self.ports.host.boottime_ms().saturating_sub(clock.began_ms);

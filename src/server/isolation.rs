@@ -1,9 +1,11 @@
-//! A node that is cut off from the others together with a primary closes that, where policy asks for it (`demote_isolated_ms`): the
-//! others will promote another one, and clients on this side would write on what nobody keeps.
+//! Fences a primary that is partitioned from the quorum together with this node, if the policy sets
+//! `demote_isolated_ms`. The other nodes will promote a replica, so writes on this side of the partition
+//! would be lost.
 //!
-//! The one change of a server that no log entry allows: there is nobody to commit one. What allows it is policy as it was applied last,
-//! and a lease that has run out: the last moment at which a majority was heard of. Whoever leads when the nodes meet again opens the
-//! primary, where nobody was promoted meanwhile.
+//! This is the only server change that no log entry authorizes, because nothing can be committed without a
+//! quorum. It is authorized by the last applied policy and by an expired lease, which is measured from the
+//! last contact with a quorum. If no replica was promoted, the leader makes the primary writable again after
+//! the partition heals.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,10 +26,10 @@ use crate::{
     },
 };
 
-/// How often a majority is asked for.
+/// Interval between two checks for a quorum.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// Starts it.
+/// Starts the task that detects this node's isolation.
 pub fn watch(tools: Tools, observer: ObserverHandle) {
     let isolation = Isolation { tools: tools.clone(), observer };
     tools.start(isolation.run());
@@ -41,23 +43,23 @@ struct Isolation {
 impl Isolation {
     async fn run(self) {
         let mut applied = self.tools.ports.log.applied();
-        let mut heard = Instant::now();
+        let mut last_quorum = Instant::now();
         loop {
             let after_ms = self.tools.read(shortest_delay_ms);
             if after_ms == 0 {
                 if applied.changed().await.is_err() {
                     return;
                 }
-                heard = Instant::now();
+                last_quorum = Instant::now();
                 continue;
             }
             let after = Duration::from_millis(after_ms);
-            let asked = Instant::now();
-            let left = (heard + after).saturating_duration_since(asked).max(ASK_EVERY);
+            let checked_at = Instant::now();
+            let left = (last_quorum + after).saturating_duration_since(checked_at).max(ASK_EVERY);
             let barrier = self.tools.within(left, self.tools.ports.log.read_barrier()).await;
             match barrier {
-                Some(Ok(_)) => heard = asked,
-                _ if heard.elapsed() >= after => self.close_primaries(heard.elapsed()).await,
+                Some(Ok(_)) => last_quorum = checked_at,
+                _ if last_quorum.elapsed() >= after => self.close_primaries(last_quorum.elapsed()).await,
                 _ => {}
             }
             self.tools.sleep(ASK_EVERY).await;
@@ -75,16 +77,21 @@ impl Isolation {
     }
 
     async fn close_primary(&self, id: ClusterId) {
-        let Some(seen) = self.observer.look(id.clone()).await else { return };
-        let Some(primary) = self.tools.read(|state| isolated(state, state.clusters.get(&id)?, &seen)) else {
+        let Some(snapshot) = self.observer.look(id.clone()).await else { return };
+        let Some(primary) = self.tools.read(|state| isolated(state, state.clusters.get(&id)?, &snapshot))
+        else {
             return;
         };
         let server = primary.address.clone();
         match driver::demote(&self.tools, primary).await {
             Ok(end) => {
-                tracing::warn!(cluster = %id, %server, %end, "cut off from the others together with a primary: closed it")
+                tracing::warn!(cluster = %id, %server, %end, "this node and the primary are partitioned from the quorum; fence attempt on the \
+                     primary finished")
             }
-            Err(why) => tracing::warn!(%server, why, "it is cut off with this node, and cannot be closed"),
+            Err(why) => {
+                tracing::warn!(%server, why, "this node and the primary are partitioned from the quorum, but the primary could \
+                 not be fenced")
+            }
         }
     }
 }
@@ -95,22 +102,23 @@ fn shortest_delay_ms(state: &State) -> u64 {
     policies.map(|policy| policy.demote_isolated_ms).filter(|delay_ms| *delay_ms > 0).min().unwrap_or(0)
 }
 
-/// The primary that takes writes, where this node reaches it and at most half of its replicas: the others are on the other side.
-fn isolated(state: &State, cluster: &Cluster, seen: &Seen) -> Option<Target> {
+/// Returns the primary if it is writable and reachable while this node reaches at most half of its replicas.
+/// The remaining replicas are presumably on the other side of the partition.
+fn isolated(state: &State, cluster: &Cluster, snapshot: &Seen) -> Option<Target> {
     let primary = cluster.primary_member()?;
-    let answers = |o: &Observation| matches!(o.last_attempt, Some((_, AttemptEnd::Answered)));
+    let responds = |o: &Observation| matches!(o.last_attempt, Some((_, AttemptEnd::Answered)));
     let policy = state.policy_of(&cluster.id);
     let fresh_ms = policy.silence_ms.max(policy.replica_probe_interval_ms * 2);
     let is_reached = |server: &ServerId| {
-        seen.observations.get(server).is_some_and(|o| {
-            let age_ms = o.answered_ms.map(|at| seen.now_ms.saturating_sub(at));
-            answers(o) && age_ms.is_some_and(|age| age < fresh_ms)
+        snapshot.observations.get(server).is_some_and(|o| {
+            let age_ms = o.answered_ms.map(|at| snapshot.now_ms.saturating_sub(at));
+            responds(o) && age_ms.is_some_and(|age| age < fresh_ms)
         })
     };
-    let takes_writes = seen.observations.get(&primary.server)?.facts.as_ref()?.writable();
+    let is_writable = snapshot.observations.get(&primary.server)?.facts.as_ref()?.writable();
     let others: BTreeSet<&ServerId> =
         cluster.members.keys().filter(|server| **server != primary.server).collect();
     let reached = others.iter().filter(|server| is_reached(server)).count();
     let is_cut_off = !others.is_empty() && reached * 2 <= others.len();
-    (is_cut_off && takes_writes && is_reached(&primary.server)).then(|| primary.target())
+    (is_cut_off && is_writable && is_reached(&primary.server)).then(|| primary.target())
 }

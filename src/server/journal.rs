@@ -1,5 +1,5 @@
-//! The node's own log, on standard error. A thread of its own writes it: where nobody takes the lines (a journal on a disk that
-//! stalls), some are lost, and said to be; the node goes on.
+//! A non-blocking writer for the node's log output. A dedicated thread does the writing. If the reader stalls
+//! (journald on a stuck disk, for example), lines are dropped and counted, and the node keeps running.
 
 use std::{
     io::{self, Write},
@@ -11,18 +11,18 @@ use std::{
     time::Duration,
 };
 
-/// Lines that may wait.
+/// Maximum number of queued lines.
 const LINES: usize = 4_096;
-/// How long the last of them are waited for.
+/// How long [`Journal::finish`] waits for the queued lines.
 const LAST_WITHIN: Duration = Duration::from_secs(1);
 
 enum Message {
     Line(Vec<u8>),
-    /// Told when all before it is written.
+    /// Is acknowledged once all earlier lines are written.
     Done(SyncSender<()>),
 }
 
-/// Takes lines; never waits.
+/// A log writer that never blocks.
 #[derive(Clone)]
 pub struct Journal {
     lines: SyncSender<Message>,
@@ -30,7 +30,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Writes to `to` from now on.
+    /// Starts the thread that writes to `to`.
     pub fn start(to: impl Write + Send + 'static) -> io::Result<Self> {
         let (lines, messages) = sync_channel(LINES);
         let lost = Arc::new(AtomicU64::new(0));
@@ -41,7 +41,7 @@ impl Journal {
         Ok(Self { lines, lost })
     }
 
-    /// Returns when everything is written, or soon.
+    /// Waits until all queued lines are written, for at most a second.
     pub fn finish(&self) {
         let (done, written) = sync_channel(1);
         if self.lines.try_send(Message::Done(done)).is_ok() {
@@ -51,7 +51,7 @@ impl Journal {
 }
 
 impl Write for Journal {
-    /// A whole line at a time, as the subscriber writes them.
+    /// Queues one line. The tracing subscriber always writes whole lines.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.lines.try_send(Message::Line(line.to_vec())).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
@@ -64,7 +64,7 @@ impl Write for Journal {
     }
 }
 
-/// A reader that is gone is nobody's trouble.
+/// Writes the queued lines. Write errors are ignored, because the node must keep running without a reader.
 fn write(messages: &Receiver<Message>, lost: &AtomicU64, mut to: impl Write) {
     while let Ok(message) = messages.recv() {
         match message {
@@ -73,7 +73,7 @@ fn write(messages: &Receiver<Message>, lost: &AtomicU64, mut to: impl Write) {
         }
         match lost.swap(0, Ordering::Relaxed) {
             0 => {}
-            lines => drop(writeln!(to, "{lines} lines are missing here: nobody took them in time")),
+            lines => drop(writeln!(to, "{lines} lines are missing here: the log output was blocked")),
         }
     }
 }
@@ -84,7 +84,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether it is open, and what was written.
+    /// Whether the writer is unblocked, and the bytes written to it.
     type Taken = (bool, Vec<u8>);
 
     #[derive(Clone, Default)]
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_takes_nothing_holds_nobody_up_and_is_told_what_it_missed() {
+    fn blocked_output_does_not_block_logging_and_dropped_lines_are_reported() {
         let reader = Stuck::default();
         let mut journal = Journal::start(reader.clone()).unwrap();
         for _ in 0..LINES + 100 {
@@ -112,7 +112,7 @@ mod tests {
         }
         reader.0.0.lock().unwrap().0 = true;
         reader.0.1.notify_all();
-        // As many as were kept: there is room for one more then.
+        // Wait until the queue has drained, so that there is room for another line.
         while reader.0.0.lock().unwrap().1.len() < LINES * b"a line\n".len() {
             std::thread::yield_now();
         }

@@ -1,8 +1,9 @@
-//! What only the leader does: collect the nodes' verdicts, call urgent rounds, and start and drive recoveries and
-//! operations. All other background work is the reconciler's, which runs for as long as the term lasts.
+//! The leader's task: collects the nodes' verdicts, starts urgent probe rounds, and starts and executes
+//! recoveries and operations. All other background work belongs to the reconciler, which runs for the length
+//! of the term.
 //!
-//! One task; its mailbox is bounded. It acts only while this node leads, and whatever it wants done is either in the
-//! log first or is refused there.
+//! This is a single task with a bounded mailbox. It acts only while this node is the leader, and every action
+//! is committed to the log first, where it may be refused.
 
 pub mod care;
 mod consent;
@@ -46,110 +47,96 @@ use crate::{
     },
 };
 
-/// Messages under way to the leader's task.
+/// Capacity of the leader task's mailbox.
 const INBOX: usize = 1_024;
-/// How often a leader lets time alone pass while it has a recovery in hand.
+/// Tick interval while a recovery is running or being resumed.
 const TICK: Duration = Duration::from_millis(50);
-/// The same while it has none: whatever begins one is a message or a log entry.
+/// Tick interval otherwise. It can be long, because a recovery always begins with a message or a log entry.
 const CALM_TICK: Duration = Duration::from_millis(250);
 
-/// When something was proposed, by the clocks that tell how late its commit is.
+/// The time of a proposal, on the clocks that are needed to detect a late commit.
 #[derive(Debug, Clone, Copy)]
 pub struct Proposed {
-    /// For permits: what is confirmed since then is current.
+    /// Monotonic time, used for permits: the commit confirms leadership as of this instant.
     at: Instant,
-    /// CLOCK_BOOTTIME's milliseconds: a suspended machine's commit is late.
+    /// CLOCK_BOOTTIME in milliseconds, so that a suspension of the machine counts as delay.
     boottime_ms: u64,
-    /// [`Tools::suspended_ms`] of then.
+    /// The value of [`Tools::suspended_ms`] at that time.
     suspended_ms: u64,
 }
 
 impl Proposed {
-    /// It is about to be proposed, and the verdicts that it rests on are read from here on.
+    /// Returns the current time. Call it before reading the verdicts on which the proposal is based.
     pub fn now(tools: &Tools) -> Self {
         let (boottime_ms, suspended_ms) = (tools.boottime_ms(), tools.suspended_ms());
         Self { at: Instant::now(), boottime_ms, suspended_ms }
     }
 
-    /// How long ago, suspensions included.
+    /// Returns the time since the proposal, including suspensions of the machine.
     fn elapsed_ms(&self, tools: &Tools) -> u64 {
         tools.boottime_ms().saturating_sub(self.boottime_ms)
     }
 }
 
-/// What the leader's task is told.
+/// A message to the leader's task.
 pub enum Message {
     /// A node's verdict.
     Verdict {
-        /// The verdict.
         verdict: Verdict,
-        /// No later than it was reached, milliseconds of this node's CLOCK_BOOTTIME; `None`: not known.
+        /// The earliest time at which the verdict can have been reached, in milliseconds of this node's
+        /// CLOCK_BOOTTIME. `None` if unknown.
         judged_ms: Option<u64>,
     },
-    /// An urgent round ended for one node.
+    /// One node's part of an urgent probe round has ended.
     RoundEnded {
-        /// Which cluster.
         cluster: ClusterId,
-        /// When it was called, milliseconds of this node's CLOCK_BOOTTIME: no answer is older.
+        /// When the round was started, in milliseconds of this node's CLOCK_BOOTTIME. No response is older.
         called_ms: u64,
-        /// What a node said.
+        /// The node's verdict, if it returned a valid one.
         verdict: Option<Verdict>,
     },
-    /// A proposed start ended.
+    /// The proposal to start a recovery has completed.
     Started {
-        /// Which cluster.
         cluster: ClusterId,
-        /// When it was proposed.
         proposed: Proposed,
-        /// What became of it.
         result: Result<Committed, ProposeError>,
-        /// Told to an operator who waits.
+        /// The reply channel, if an operator requested the start.
         reply: Option<Asked>,
     },
-    /// An operator's start, already checked.
+    /// An operator's request to start a recovery, already validated.
     Operator {
-        /// The command.
         start: Box<StartRecovery>,
-        /// Who.
+        /// The requesting user.
         by: String,
-        /// Request id.
+        /// The client's idempotency key.
         request_id: Option<String>,
-        /// The recovery's id, or why not.
+        /// Receives the recovery's id or the error.
         reply: Asked,
     },
-    /// Whoever is asked before a failover has said something, or nothing.
+    /// A detection hook or pre-failover hook has finished.
     Consent {
-        /// Which cluster.
         cluster: ClusterId,
-        /// The epoch that was asked about.
+        /// The primary epoch for which the hook ran.
         epoch: u64,
-        /// What.
+        /// The hook's result.
         said: Said,
     },
-    /// A refusal's note was not committed, or nobody knows.
+    /// The event that reports a refused recovery was not committed, or its outcome is unknown.
     RefusalUntold {
-        /// Which cluster.
         cluster: ClusterId,
-        /// Under which request id.
+        /// The request id of the event's proposal.
         request: String,
     },
-    /// The proposal to take a recovery over ended.
+    /// The proposal to take over a recovery has completed.
     TakenOver {
-        /// Which.
+        /// The recovery's id.
         id: u64,
-        /// When it was proposed.
         proposed: Proposed,
-        /// What became of it.
         result: Result<Committed, ProposeError>,
     },
-    /// What the nodes say of a cluster's primary now, after an urgent round.
-    Evidence {
-        /// Which cluster.
-        cluster: ClusterId,
-        /// The verdicts at hand.
-        reply: oneshot::Sender<Vec<DatedVerdict>>,
-    },
-    /// A worker of ours is done with a cluster's witness, for now.
+    /// A query for the nodes' current verdicts on a cluster's primary.
+    Evidence { cluster: ClusterId, reply: oneshot::Sender<Vec<DatedVerdict>> },
+    /// The task that restarts a cluster's canary replica has finished.
     WitnessDone(ClusterId),
     /// Ignored; kept for programs that were written against an earlier release.
     #[doc(hidden)]
@@ -162,16 +149,16 @@ pub enum Message {
     RescuesDone,
 }
 
-/// Where whoever asked for a start is told what became of it.
+/// The channel on which the requester of a recovery receives the result.
 pub type Asked = oneshot::Sender<Result<u64, StartError>>;
 
-/// Why a start that was asked for has no recovery to show.
+/// The reason why a requested recovery was not started.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum StartError {
-    /// The state refused it: nothing was started.
+    /// The state machine refused the start.
     #[error("{0}")]
     Refused(Refusal),
-    /// It was not committed, or nobody knows whether it is.
+    /// The start was not committed, or its outcome is unknown.
     #[error("{0}")]
     NotCommitted(ProposeError),
 }
@@ -183,19 +170,19 @@ pub struct LeaderHandle {
 }
 
 impl LeaderHandle {
-    /// Tells it something; waits when it is behind.
+    /// Sends a message, waiting if the mailbox is full.
     pub async fn tell(&self, message: Message) {
         let _ = self.inbox.send(message).await;
     }
 
-    /// The verdicts at hand on a cluster.
+    /// Returns the verdicts that the leader holds for a cluster.
     pub async fn evidence(&self, cluster: &ClusterId) -> Vec<DatedVerdict> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.tell(Message::Evidence { cluster: cluster.clone(), reply }).await;
-        answer.await.unwrap_or_default()
+        response.await.unwrap_or_default()
     }
 
-    /// A verdict from a peer or from this node, reached no earlier than `judged_ms` of this node's
+    /// Delivers a verdict of any node. It was reached no earlier than `judged_ms` on this node's
     /// CLOCK_BOOTTIME.
     pub async fn verdict(&self, verdict: Verdict, judged_ms: Option<u64>) {
         self.tell(Message::Verdict { verdict, judged_ms }).await;
@@ -233,19 +220,20 @@ struct Leader {
     inbox: mpsc::Sender<Message>,
     leadership: Leadership,
     gathered: Gathered,
-    /// Recoveries driven here.
+    /// Recoveries that this node is executing.
     driven: BTreeMap<u64, Driven>,
-    /// Recoveries for which fresh verdicts are gathered before they are taken over, and until when.
+    /// Recoveries that wait for fresh verdicts before they are taken over, each with its deadline.
     gathering: BTreeMap<u64, u64>,
-    /// Recoveries whose take-over is being committed, with why they are then cancelled, if so.
+    /// Recoveries whose takeover is being committed, each with the reason to cancel it afterwards, if any.
     takeovers: BTreeMap<u64, Option<String>>,
-    /// Operations a worker is busy with.
+    /// Operations that have a running worker.
     operations: BTreeMap<u64, AbortHandle>,
-    /// Clusters whose witness a worker is busy with.
+    /// Clusters with a running task for their canary replica.
     witnesses: BTreeSet<ClusterId>,
     refusals: Refusals,
     consents: consent::Consents,
-    /// Verdicts already in the log, by label.
+    /// For each cluster and node, the label of the last verdict proposed to the log, and when it was
+    /// proposed.
     logged: BTreeMap<(ClusterId, u64), (String, u64)>,
     remembered: Remembered,
     work: JoinSet<()>,
@@ -276,16 +264,16 @@ impl Leader {
     }
 
     fn tick(&self) -> Duration {
-        let calm = self.driven.is_empty() && self.gathering.is_empty() && self.takeovers.is_empty();
-        if calm { CALM_TICK } else { TICK }
+        let is_idle = self.driven.is_empty() && self.gathering.is_empty() && self.takeovers.is_empty();
+        if is_idle { CALM_TICK } else { TICK }
     }
 
     fn follow_leadership(&mut self, now: Leadership) {
         if (now.is_leader, now.term) == (self.leadership.is_leader, self.leadership.term) {
             return;
         }
-        tracing::info!(term = now.term, leader = ?now.leader, is_leader = now.is_leader, "leadership");
-        // Everything of the old term ends here, its statements included: a new term starts with no fresh verdicts.
+        tracing::info!(term = now.term, leader = ?now.leader, is_leader = now.is_leader, "Raft leadership changed");
+        // Abort all work of the old term, including running statements. A new term starts without verdicts.
         for (_, driven) in std::mem::take(&mut self.driven) {
             driven.task.abort();
         }
@@ -334,7 +322,7 @@ impl Leader {
         }
     }
 
-    /// What time and the log ask for.
+    /// Starts and stops work according to the applied state and the elapsed time.
     fn tend(&mut self) {
         while self.work.try_join_next().is_some() {}
         self.stop_operations();
@@ -343,17 +331,19 @@ impl Leader {
         self.tend_witnesses();
     }
 
-    /// Commits something off the critical path; a failure is logged and forgotten: what matters is tried again.
+    /// Commits a change in the background. A failure is only logged; callers propose important changes again.
     fn commit_aside(&mut self, change: Change) {
         let (group, term) = (self.tools.group.clone(), self.leadership.term);
         self.work.spawn(self.tools.task(async move {
             let name = change.name();
             match group.propose(term, change, SELF, None).await {
                 Ok(Committed { outcome: Outcome::Refused(refusal), .. }) => {
-                    tracing::info!(command = name, %refusal, "refused by the state");
+                    tracing::info!(command = name, %refusal, "a background command was refused");
                 }
                 Ok(_) => {}
-                Err(error) => tracing::info!(command = name, %error, "not committed"),
+                Err(error) => {
+                    tracing::info!(command = name, %error, "a background command could not be committed")
+                }
             }
         }));
     }

@@ -1,7 +1,9 @@
-//! Drives one recovery: hands the machine's effects to executor and group, and their ends back to it. Decides nothing.
+//! Drives one recovery: passes the state machine's effects to the executor and the Raft log, and feeds the
+//! results back.
 //!
-//! A step runs only after a commit or a read barrier of this term (its permit). When this node stops leading, the task
-//! is dropped with all that it runs: what was under way ends unknown, and the successor clears it away.
+//! A step runs only after a commit or a read barrier in the current term (its permit). When this node loses
+//! leadership, the task and its steps are dropped. The outcome of those steps is unknown, and the next leader
+//! cleans up after them.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,27 +22,30 @@ use crate::{
     server::{group::SELF, marks, pause_point, ports::Delegation, tools::Tools},
 };
 
-/// Events under way to a machine; a recovery has a few dozen steps at most.
+/// Capacity of the state machine's event channel. A recovery has a few dozen steps at most.
 const EVENTS: usize = 256;
-/// How often time alone may move it.
+/// Interval at which the state machine is advanced when no event arrives.
 const TICK: Duration = Duration::from_millis(10);
-/// What an undo meets is written down after so long: it may stay open for hours, and whoever looks at it meanwhile sees
-/// what stands in its way.
+/// Delay after which the step records of a rollback are committed. A rollback may run for hours, and
+/// meanwhile operators need to see what blocks it.
 const UNDO_TOLD_AFTER: Duration = Duration::from_secs(1);
-/// A commit of this term is as good as a read barrier for this long.
+/// How long a commit in this term can stand in for a read barrier.
 const CONFIRMED_FOR: Duration = Duration::from_millis(100);
-/// What a delegated step may take besides, on its way there and back.
+/// Extra time allowed for the network round trip of a delegated step.
 const ON_THE_WAY: Duration = Duration::from_millis(200);
 
-/// A driven recovery, as its owner sees it.
+/// A handle to a recovery that this node is executing.
 pub struct Driven {
-    /// Sends it events from outside (the primary answers, cancel). Once it is dropped, the task stops at once.
+    /// Sends external events to the recovery, such as a cancellation or a response from the old primary.
+    /// Dropping it stops the task.
     pub events: mpsc::Sender<Event>,
-    /// Ends when nothing of it runs any more; what was under way ended unknown, its session cut.
+    /// The task, which finishes once no step is running. An interrupted step has its session closed and an
+    /// unknown outcome.
     pub task: tokio::task::JoinHandle<()>,
 }
 
-/// Starts driving. `confirmed`: when the entry was proposed that lets this node drive it in `term`.
+/// Starts executing a recovery. `confirmed` is when this node proposed the entry that lets it execute the
+/// recovery in `term`.
 pub fn drive(
     tools: Tools,
     recovery: Recovery,
@@ -81,7 +86,7 @@ struct Driver {
     events: mpsc::Sender<Event>,
     work: JoinSet<()>,
     records: Vec<StepRecord>,
-    /// When the first of them came.
+    /// When the oldest uncommitted step record was added.
     recorded: Option<Instant>,
 }
 
@@ -92,33 +97,34 @@ impl Driver {
         let mut machine = Machine::new(recovery, policy, self.tools.now_ms());
         let mut event = Event::Begin { resumed };
         let node = self.tools.node_id();
-        let mut marks = Some(marks::of_others(&self.tools, &machine.recovery().cluster));
+        let mut peer_watermarks = Some(marks::of_others(&self.tools, &machine.recovery().cluster));
         pause_point::hold(node, "start", "after").await;
         loop {
             let stage = machine.stage();
             let effects = self.advance(&mut machine, event);
             if machine.stage() != stage {
-                tracing::info!(recovery = self.id, from = ?stage, to = ?machine.stage(), "recovery");
+                tracing::info!(recovery = self.id, from = ?stage, to = ?machine.stage(), "recovery moved to another stage");
             }
             if !self.carry_out(effects, machine.stage()).await {
                 break;
             }
-            if let Some(marks) = marks.take() {
-                // The first steps are under way meanwhile; their ends are not judged before.
-                marks.await.into_iter().for_each(|of_node| self.known.raise(of_node));
+            if let Some(peer_watermarks) = peer_watermarks.take() {
+                // The first steps are already running. Their results are handled only after the other nodes'
+                // watermarks are in.
+                peer_watermarks.await.into_iter().for_each(|watermarks| self.known.raise(watermarks));
             }
             event = tokio::select! {
                 biased;
                 Some(event) = inbox.recv() => event,
                 () = self.tools.sleep(TICK) => Event::Tick,
             };
-            let waits = self.recorded.is_some_and(|since| since.elapsed() >= UNDO_TOLD_AFTER);
-            if waits && event == Event::Tick && machine.stage() == Stage::Undo {
+            let is_flush_due = self.recorded.is_some_and(|since| since.elapsed() >= UNDO_TOLD_AFTER);
+            if is_flush_due && event == Event::Tick && machine.stage() == Stage::Undo {
                 self.flush_records().await;
             }
         }
         self.flush_records().await;
-        // Fences and undo steps that are still under way are not waited for: they end unknown.
+        // Running fences and rollback steps are not awaited, so their outcome is unknown.
         self.work.shutdown().await;
     }
 
@@ -130,13 +136,16 @@ impl Driver {
         })
     }
 
-    /// Whether to go on. `stage`: where the machine stands now.
+    /// Executes `effects` and returns whether the recovery continues on this node. `stage` is the state
+    /// machine's current stage.
     async fn carry_out(&mut self, effects: Vec<Effect>, stage: Stage) -> bool {
-        let acts = effects.iter().any(|e| matches!(e, Effect::Run { .. } | Effect::FenceEverywhere { .. }));
-        if acts && !(self.confirm().await && (self.ours() || planted(Mistake::ForeignDriverGoesOn))) {
+        let has_steps =
+            effects.iter().any(|e| matches!(e, Effect::Run { .. } | Effect::FenceEverywhere { .. }));
+        if has_steps && !(self.confirm().await && (self.ours() || planted(Mistake::ForeignDriverGoesOn))) {
             return false;
         }
-        // Steps first: a proposal of the same event goes beside them, not before.
+        // Start the steps first, so that a proposal from the same event runs concurrently with them instead
+        // of delaying them.
         let (proposals, others): (Vec<Effect>, Vec<Effect>) =
             effects.into_iter().partition(|effect| matches!(effect, Effect::Propose(_)));
         for effect in others {
@@ -148,7 +157,7 @@ impl Driver {
                     self.recorded.get_or_insert_with(Instant::now);
                 }
                 Effect::Over => return false,
-                Effect::Propose(_) => unreachable!("proposals were set apart"),
+                Effect::Propose(_) => unreachable!("proposals were filtered out above"),
             }
         }
         for effect in proposals {
@@ -161,7 +170,8 @@ impl Driver {
         true
     }
 
-    /// A read barrier, unless this term was confirmed a moment ago.
+    /// Confirms leadership with a read barrier, unless it was confirmed just now. Returns whether this node
+    /// is still the leader.
     async fn confirm(&mut self) -> bool {
         if self.confirmed.elapsed() <= CONFIRMED_FOR {
             return true;
@@ -175,26 +185,27 @@ impl Driver {
                 tracing::warn!(
                     recovery = self.id,
                     why,
-                    "this node stops here; whoever leads goes on with it"
+                    "cannot confirm leadership: this node stops executing the recovery, and the \
+                     leader will resume it"
                 );
                 false
             }
         }
     }
 
-    /// Whether the log still says that this node drives it. It does not once another recovery has superseded this one, which
-    /// this task learns of a moment later.
+    /// Returns whether the log still assigns the recovery to this node. It does not once another recovery has
+    /// superseded this one, which can be shortly before this task is stopped.
     fn ours(&self) -> bool {
         let (node, term) = (self.tools.node_id(), self.term);
-        let ours =
+        let is_owner =
             self.tools.read(|state| state.recoveries.get(&self.id).is_some_and(|r| r.driven_by(node, term)));
-        if !ours {
+        if !is_owner {
             tracing::warn!(
                 recovery = self.id,
-                "the log gives it to this node no more; nothing more is done for it here"
+                "this node no longer owns the recovery and stops executing it"
             );
         }
-        ours
+        is_owner
     }
 
     fn permit(&self, deadline: Duration) -> Permit {
@@ -212,8 +223,8 @@ impl Driver {
             pause_point::hold(node, point, "before").await;
             let end = run(&tools, permit, step.clone(), deadline).await;
             pause_point::hold(node, point, "after").await;
-            tracing::info!(step = %step, end = %end, took_ms = tools.now_ms() - began_ms, "step");
-            // The receiver is gone only when the recovery is over in this process.
+            tracing::info!(step = %step, end = %end, took_ms = tools.now_ms() - began_ms, "recovery step finished");
+            // Sending fails only if the recovery has already ended on this node.
             let _ = events.send(Event::StepEnded { id, end, began_ms }).await;
         }));
     }
@@ -235,7 +246,7 @@ impl Driver {
                     }
                 };
                 pause_point::hold(me, "fence", "after").await;
-                tracing::info!(node, step = %step, end = %end, "fence");
+                tracing::info!(node, step = %step, end = %end, "fence attempt on the old primary finished");
                 let _ = events.send(Event::FenceEnded { node, end }).await;
             }));
         }
@@ -254,19 +265,20 @@ impl Driver {
         match result {
             Ok(committed) => {
                 self.confirmed = began;
-                // Room is always left: the loop that empties the channel is this one.
+                // Must not block: this task is also the one that drains the channel.
                 let sent = self.events.try_send(Event::Committed { outcome: committed.outcome });
                 sent.is_ok()
             }
             Err(error) => {
-                // Not the leader any more, or the fate is open: whoever leads next reads the log and goes on.
-                tracing::warn!(recovery = self.id, %error, "a decision was not committed by this node");
+                // Leadership was lost or the outcome is unknown. The next leader reads the log and continues.
+                tracing::warn!(recovery = self.id, %error, "could not commit the recovery's next decision; the leader will resume the \
+                     recovery from the log");
                 false
             }
         }
     }
 
-    /// Step records are for the reader; they never hold a recovery up.
+    /// Commits the pending step records. They are informational, so a failure does not stop the recovery.
     async fn flush_records(&mut self) {
         self.recorded = None;
         if self.records.is_empty() {
@@ -276,25 +288,27 @@ impl Driver {
         let write = self.tools.group.propose(self.term, change, SELF, None);
         match self.tools.within(Duration::from_secs(2), write).await {
             Some(Ok(_)) => self.records.clear(),
-            // Written twice, where the fate of this is open, is better than not at all.
-            _ => tracing::warn!(recovery = self.id, "its step records were not written"),
+            // The records are kept for the next flush. If this one did commit, duplicates are better than a
+            // gap.
+            _ => tracing::warn!(recovery = self.id, "could not commit the recovery's step records"),
         }
     }
 }
 
-/// Since when leadership of this term is confirmed anew, or a sentence.
+/// Confirms that this node is the leader in `term`, and returns when the confirmation began.
 async fn confirmed(tools: &Tools, term: u64) -> Result<Instant, String> {
     let began = Instant::now();
     tools.ports.log.read_barrier().await.map_err(|error| error.to_string())?;
     let leadership = tools.leads();
     match leadership.is_leader && leadership.term == term {
         true => Ok(began),
-        false => Err(format!("this node leads no more in term {term}")),
+        false => Err(format!("this node is no longer the leader of term {term}")),
     }
 }
 
-/// Runs a step over a session that its permit covers. Where one had to be opened first, leadership is confirmed behind that:
-/// else a node that was held up here would come back to a server from which its successor has seen it gone.
+/// Runs a step over a session that its permit covers. If the session is newer than the permit, leadership is
+/// confirmed again. Otherwise a node that stalls here could connect after the next leader has verified that
+/// none of this node's sessions remain on the server.
 async fn run(tools: &Tools, mut permit: Permit, step: Step, deadline: Duration) -> StepEnd {
     let until = Instant::now() + deadline;
     let since = match tools.ports.servers.open(&step.target, deadline).await {
@@ -314,17 +328,17 @@ async fn run(tools: &Tools, mut permit: Permit, step: Step, deadline: Duration) 
     tools.ports.servers.run(permit, step, left).await
 }
 
-/// Asks another node to do a step of a committed recovery.
+/// Asks another node to run a step of a committed recovery.
 async fn delegate(tools: &Tools, node: u64, delegation: Delegation) -> StepEnd {
     let limit = delegation.within + ON_THE_WAY;
     match tools.within(limit, tools.ports.peers.delegate(node, delegation)).await {
         Some(Ok(end)) => end,
         Some(Err(why)) => StepEnd::Unknown { why: format!("node {node}: {why}") },
-        None => StepEnd::Unknown { why: format!("node {node} did not answer in time") },
+        None => StepEnd::Unknown { why: format!("node {node} did not respond in time") },
     }
 }
 
-/// The rig's name for a step.
+/// Returns the name of a step's pause point, which the chaos harness uses.
 fn pause_name(action: &Action, stage: Stage) -> &'static str {
     match action {
         Action::StopReceiver { .. } => "revoke",

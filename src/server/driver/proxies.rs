@@ -26,7 +26,7 @@ use crate::{
 const CONFIRM_WITHIN: Duration = Duration::from_millis(500);
 /// How much longer than `switchover_pause_ms` a hold lasts. It covers the wait for proxies and an undo.
 const HOLD_MARGIN_MS: u64 = 2_000;
-/// Requests that may be queued for one proxy.
+/// Maximum number of requests queued for one proxy.
 const QUEUE: usize = 64;
 
 /// A request to hold the clients of a cluster's primary.
@@ -73,7 +73,8 @@ impl Proxies {
         receiver
     }
 
-    /// Records that a proxy holds its clients. An unknown ticket is ignored, because its switchover has gone on.
+    /// Records that a proxy holds its clients. An unknown ticket is ignored, because its switchover has
+    /// stopped waiting.
     pub fn confirm(&self, ticket: u64) {
         if let Some(confirmed) = self.lock().unconfirmed.remove(&ticket) {
             let _ = confirmed.send(());
@@ -119,7 +120,8 @@ pub(super) async fn hold_before_fence(tools: &Tools, recovery: &Recovery, pause_
     if !responses.is_some_and(|(here, others)| here && !others.contains(&Ok(false))) {
         tracing::warn!(
             recovery = recovery.id,
-            "a proxy or node did not confirm the hold in time: the switchover goes on, and clients may see error 1290"
+            "a proxy or node did not confirm the hold in time: the switchover continues, and clients \
+             may see error 1290 (read-only)"
         );
     }
 }

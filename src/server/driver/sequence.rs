@@ -1,5 +1,5 @@
-//! Steps under a warrant, single or as a sequence: each that changes a server follows a read barrier, and runs only while the warrant
-//! stands.
+//! Runs single steps and step sequences outside a promotion. Each step that changes a server follows a read
+//! barrier, and runs only while its authorization is valid.
 
 use std::time::Duration;
 
@@ -18,22 +18,22 @@ use crate::{
     server::{group::SELF, tools::Tools},
 };
 
-/// How often a step under way is asked whether its warrant still stands.
+/// Interval at which a running step's authorization is rechecked.
 const ASK: Duration = Duration::from_millis(100);
 
-/// Why something was not done.
+/// The reason why a step or sequence did not complete.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Hindered {
-    /// This node may do nothing now: it paused, reaches no majority, or the warrant fell. That says nothing of the server, and whoever
-    /// may goes on.
+    /// The cause is on this node: it stalled, has no quorum, or the authorization was revoked. The server may
+    /// be fine, and the work can be resumed.
     #[error("{0}")]
     Here(String),
-    /// By the server, or on the way to it.
+    /// The cause is the server or the connection to it.
     #[error("{0}")]
     There(String),
 }
 
-/// Acts on one warrant.
+/// Runs steps under one authorization.
 #[derive(Clone)]
 pub struct Driver {
     tools: Tools,
@@ -42,24 +42,25 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// `term`: in which this node leads, where the warrant is the leader's.
-    pub fn new(tools: &Tools, term: u64, warrant: Warrant) -> Self {
-        Self { tools: tools.clone(), term, warrant }
+    /// Creates a driver. `term` is the term in which this node must be the leader, if the authorization
+    /// requires leadership.
+    pub fn new(tools: &Tools, term: u64, authorization: Warrant) -> Self {
+        Self { tools: tools.clone(), term, warrant: authorization }
     }
 
-    /// Whether the warrant stands, by what is applied here.
+    /// Returns whether the authorization is valid in this node's applied state.
     pub fn stands(&self) -> bool {
         self.tools.read(|state| self.warrant.stands(state))
     }
 
-    /// Runs a sequence to its end: what it did, in its own words.
+    /// Runs a sequence to its end and returns its summary.
     pub async fn run(&self, sequence: &mut dyn Sequence) -> Result<String, Hindered> {
-        let (mut last, mut held_up) = (Ok(StepReport::default()), false);
+        let (mut last, mut is_local_failure) = (Ok(StepReport::default()), false);
         loop {
             let ms = self.tools.now_ms();
             last = match self.tools.read(|state| sequence.next(last, &Now { state, ms })) {
                 Ok(Turn::Run(step, within_ms)) => {
-                    self.turn(step, Duration::from_millis(within_ms), &mut held_up).await
+                    self.turn(step, Duration::from_millis(within_ms), &mut is_local_failure).await
                 }
                 Ok(Turn::Commit(change)) => match self.commit(change).await {
                     Ok(()) => Ok(StepReport::default()),
@@ -70,36 +71,38 @@ impl Driver {
                     Ok(StepReport::default())
                 }
                 Ok(Turn::Done(note)) => return Ok(note),
-                Err(why) if held_up => return Err(Hindered::Here(why)),
+                Err(why) if is_local_failure => return Err(Hindered::Here(why)),
                 Err(why) => return Err(Hindered::There(why)),
             };
         }
     }
 
-    /// A step of a sequence. Sets `held_up` where it failed for a reason of this node's, and may be begun again.
-    async fn turn(&self, step: Step, within: Duration, held_up: &mut bool) -> Ended {
+    /// Runs one step of a sequence. Sets `is_local_failure` if the step failed because of this node and may
+    /// be retried.
+    async fn turn(&self, step: Step, timeout: Duration, is_local_failure: &mut bool) -> Ended {
         let began = Instant::now();
-        let end = self.step(step.clone(), within).await.map_err(|hindered| {
-            *held_up |= matches!(hindered, Hindered::Here(_)) || !self.tools.ports.host.ran_since(began);
-            NotDone { why: hindered.to_string(), may_land: false }
+        let end = self.step(step.clone(), timeout).await.map_err(|error| {
+            *is_local_failure |=
+                matches!(error, Hindered::Here(_)) || !self.tools.ports.host.ran_since(began);
+            NotDone { why: error.to_string(), may_land: false }
         })?;
         if step.action.changes() {
-            tracing::info!(warrant = %self.warrant, %step, %end, "step");
+            tracing::info!(authorization = %self.warrant, %step, %end, "replication step finished");
         }
         if let StepEnd::Done(report) = end {
             return Ok(report);
         }
         let may_land = matches!(end, StepEnd::Unknown { .. });
         let (why, is_repeatable) = match &step.action {
-            // The chore itself stands beside it.
-            Action::Tend(chore) => (end.to_string(), chore.names_an_end() || !may_land),
+            // The job's record already names the command.
+            Action::Tend(command) => (end.to_string(), command.names_an_end() || !may_land),
             _ => (format!("{step}: {end}"), true),
         };
-        *held_up |= is_repeatable && !self.tools.ports.host.ran_since(began);
+        *is_local_failure |= is_repeatable && !self.tools.ports.host.ran_since(began);
         Err(NotDone { why, may_land })
     }
 
-    /// One step; an error where nothing of it was sent.
+    /// Runs one step. An error means that nothing was sent to the server.
     pub async fn step(&self, step: Step, within: Duration) -> Result<StepEnd, Hindered> {
         let permit = self.permit(&step, within).await?;
         let end = self.tools.ports.servers.run(permit, step, within);
@@ -110,8 +113,9 @@ impl Driver {
         })
     }
 
-    /// The barrier stands behind the session's opening: else a node that was held up between them would come back to a server from
-    /// which its successor has seen it gone.
+    /// Opens the session first and confirms leadership afterwards. In the other order, a node that stalls
+    /// between the two could connect after the next leader has verified that none of this node's sessions
+    /// remain on the server.
     async fn permit(&self, step: &Step, within: Duration) -> Result<Permit, Hindered> {
         let log = &self.tools.ports.log;
         self.tools.ports.servers.open(&step.target, within).await.map_err(Hindered::There)?;
@@ -121,7 +125,7 @@ impl Driver {
         }
         let leadership = self.tools.leads();
         if self.warrant.is_the_leaders() && !(leadership.is_leader && leadership.term == self.term) {
-            return Err(Hindered::Here(format!("this node leads no more in term {}", self.term)));
+            return Err(Hindered::Here(format!("this node is no longer the leader of term {}", self.term)));
         }
         if !self.stands() {
             return Err(Hindered::Here(self.why_fallen()));
@@ -137,10 +141,14 @@ impl Driver {
     }
 
     fn why_fallen(&self) -> String {
-        format!("{}: it is over, the primary has changed, or a recovery of the cluster runs", self.warrant)
+        format!(
+            "{} is no longer authorized: it has ended, the primary has changed, or the cluster is \
+             being recovered",
+            self.warrant
+        )
     }
 
-    /// Writes into the log; a sentence where that was refused, or its fate is open.
+    /// Commits a change. Fails if the change was refused or its outcome is unknown.
     pub async fn commit(&self, change: Change) -> Result<(), String> {
         let committed = self.tools.group.propose(self.term, change, SELF, None).await;
         match committed.map_err(|error| error.to_string())?.outcome {

@@ -25,7 +25,8 @@ pub fn own_claim(state: &State, cluster: &ClusterId) -> Option<Claim> {
     state.own_claim(cluster)
 }
 
-/// Puts this group's mark on a primary, and takes others off it. The cluster's record allows it, as a read barrier confirms.
+/// Writes the ownership marker `claim` on a primary, and removes the markers in `instead_of`. The step is
+/// authorized by the cluster's record, which a read barrier confirms.
 pub async fn mark(
     tools: &Tools,
     primary: &Member,
@@ -33,11 +34,11 @@ pub async fn mark(
     instead_of: Vec<Claim>,
 ) -> Result<(), String> {
     let cluster = tools.read(|state| state.cluster_of(&primary.server).map(|cluster| cluster.id.clone()));
-    let cluster = cluster.ok_or_else(|| format!("{} is no member any more", primary.address))?;
+    let cluster = cluster.ok_or_else(|| format!("{} is no longer a member", primary.address))?;
     let driver = Driver::new(tools, tools.leads().term, Warrant::Primary(cluster, primary.server.clone()));
     let step = Step::new(primary.target(), Action::Mark { claim, instead_of });
     let end = driver.step(step.clone(), MARK).await.map_err(|why| why.to_string())?;
-    tracing::info!(step = %step, end = %end, "a mark of whose this data is");
+    tracing::info!(step = %step, end = %end, "ownership marker step finished");
     match end.is_done() {
         true => Ok(()),
         false => Err(format!("{step}: {end}")),
