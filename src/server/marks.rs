@@ -1,29 +1,35 @@
-//! What the other voters remember of a cluster's members (P6): this node's own memory may have begun a moment ago, or lack
-//! what happened where it could not look.
+//! Fetches the other voters' GTID watermarks for a cluster's members (P6). This node's own may be incomplete,
+//! because it has just restarted or could not reach some servers.
 
 use std::time::Duration;
 
 use super::tools::Tools;
 use crate::{core::plan::marks::Marks, model::server::ClusterId};
 
-/// How long they are waited for: as a rule beside something that takes as long.
+/// Timeout of the requests. Callers usually run them concurrently with work that takes as long.
 const WITHIN: Duration = Duration::from_millis(200);
 
-/// Asks all other voters at once; who does not answer in time is left out.
+/// Queries all other voters concurrently. Voters that do not respond in time are left out.
 pub fn of_others(tools: &Tools, cluster: &ClusterId) -> impl Future<Output = Vec<Marks>> + Send + use<> {
     let me = tools.node_id();
     let others = tools.ports.log.membership().voters.into_iter().filter(|node| *node != me);
-    let asked: Vec<_> = others
+    let requests: Vec<_> = others
         .map(|node| {
             let (ports, cluster) = (tools.ports.clone(), cluster.clone());
             async move {
-                let answer = ports.within(WITHIN, ports.peers.marks(node, cluster)).await;
-                let marks = answer.unwrap_or_else(|| Err("no answer in time".to_owned()));
-                marks
-                    .map_err(|why| tracing::info!(node, why, "what it remembers of the servers is not known"))
+                let response = ports.within(WITHIN, ports.peers.marks(node, cluster)).await;
+                let watermarks = response.unwrap_or_else(|| Err("the request timed out".to_owned()));
+                watermarks
+                    .map_err(|why| {
+                        tracing::info!(
+                            node,
+                            why,
+                            "could not fetch the node's GTID watermarks; continuing without them"
+                        )
+                    })
                     .ok()
             }
         })
         .collect();
-    async move { futures::future::join_all(asked).await.into_iter().flatten().collect() }
+    async move { futures::future::join_all(requests).await.into_iter().flatten().collect() }
 }

@@ -52,7 +52,8 @@ impl Consents {
 impl Leader {
     /// Reports a failure that a majority agrees on, once, even if `gate` refuses the failover.
     ///
-    /// Downtime and maintenance announce the failure, and in an observed cluster another tool runs the hooks.
+    /// Nothing is reported during a downtime or maintenance, where the failure is expected, or for an
+    /// observed cluster, where another tool runs the hooks.
     pub(super) fn on_failure_agreed(&mut self, cluster: &Cluster, code: Code, gate: Option<&Refusal>) {
         let is_expected = gate.is_some()
             && self.tools.read(|state| {
@@ -127,16 +128,16 @@ impl Leader {
         self.consents.of(cluster).running = Some((hook, occasion.kind));
         let (inbox, id, epoch) = (self.inbox.clone(), cluster.id.clone(), cluster.epoch);
         self.work.spawn(self.tools.task(async move {
-            let said = running.await;
-            let _ = inbox.send(Message::Consent { cluster: id, epoch, said }).await;
+            let hook_result = running.await;
+            let _ = inbox.send(Message::Consent { cluster: id, epoch, said: hook_result }).await;
         }));
     }
 
     /// Handles the end of a hook, and continues with the next hook or with the failover.
-    pub(super) fn hear_consent(&mut self, id: &ClusterId, epoch: u64, said: Said) {
+    pub(super) fn hear_consent(&mut self, id: &ClusterId, epoch: u64, hook_result: Said) {
         let Some(run) = self.consents.0.get_mut(id).filter(|run| run.epoch == epoch) else { return };
         let Some((hook, kind)) = run.running.take() else { return };
-        let result = pre_hooks::judge(&hook, kind, id, said);
+        let result = pre_hooks::judge(&hook, kind, id, hook_result);
         if kind != ChangeKind::Detection {
             run.last = Some((self.tools.now_ms(), result.clone().map(drop)));
         }

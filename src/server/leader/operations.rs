@@ -1,5 +1,5 @@
-//! Operations in the leader's hands: their jobs are done stage by stage, and taken back where one fails. What comes next is
-//! `core::operation::stages`' to say.
+//! Executes operations on the leader: runs their jobs stage by stage, and rolls back if a job fails.
+//! `core::operation::stages` decides what comes next.
 
 mod job;
 
@@ -28,17 +28,18 @@ use crate::{
     },
 };
 
-/// How often those who wait for an operation are told of jobs that have ended.
+/// Minimum interval between two commits of an operation's progress, which waiting clients display.
 const TELL: Duration = Duration::from_millis(300);
-/// How long a repair that is done waits until this node has seen what came of it.
+/// How long a finished repair waits for this node's probes to show its result.
 const SEEN: Duration = Duration::from_secs(2);
-/// Between two looks at that.
+/// Polling interval during that wait.
 const LOOK_AFTER: Duration = Duration::from_millis(5);
-/// Pause of one that could not go on.
+/// Delay before an interrupted operation is resumed.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Leader {
-    /// Nobody waits for an operation: its tasks end as soon as the log says that it may not go on.
+    /// Aborts the tasks of operations that the log no longer authorizes, so that no recovery has to wait for
+    /// an operation.
     pub(super) fn stop_operations(&mut self) {
         self.operations.retain(|_, task| !task.is_finished());
         let over: Vec<u64> = self.tools.read(|state| {
@@ -51,12 +52,12 @@ impl Leader {
         }
     }
 
-    /// Every operation that has something left to do is driven here while this node leads.
+    /// Starts a worker for each operation that has work left and no worker yet.
     pub(super) fn tend_operations(&mut self) {
         let due: Vec<u64> = self.tools.read(|state| {
             let open = state.operations.values().filter(|operation| !operation.course.ended());
-            let ours = open.filter(|operation| !self.operations.contains_key(&operation.id));
-            let due = ours.filter(|operation| stages::next(state, operation) != Next::Over);
+            let without_worker = open.filter(|operation| !self.operations.contains_key(&operation.id));
+            let due = without_worker.filter(|operation| stages::next(state, operation) != Next::Over);
             due.map(|operation| operation.id).collect()
         });
         for id in due {
@@ -69,7 +70,7 @@ impl Leader {
             };
             let task = self.work.spawn(self.tools.task(async move {
                 if let Err(why) = worker.run().await {
-                    tracing::warn!(operation = id, why, "it does not go on for now");
+                    tracing::warn!(operation = id, why, "the operation was interrupted and will be retried");
                     worker.tools.sleep(PAUSE).await;
                 }
             }));
@@ -78,44 +79,44 @@ impl Leader {
     }
 }
 
-/// One operation, while this node drives it.
+/// Executes one operation.
 #[derive(Clone)]
 struct Worker {
     tools: Tools,
     observer: ObserverHandle,
     driver: Driver,
     id: u64,
-    /// This node's milliseconds.
+    /// When the worker started, on this node's monotonic clock.
     began_ms: u64,
 }
 
-/// A job that could not be done.
+/// A job that failed.
 struct Failed {
     server: ServerId,
     address: String,
     why: String,
 }
 
-/// Why an operation is given up.
+/// Formats the failed jobs as the reason for a rollback.
 fn told(failed: &[Failed]) -> String {
     let each: Vec<String> = failed.iter().map(|f| format!("{}: {}", f.address, f.why)).collect();
     each.join("; ")
 }
 
-/// What jobs side by side came to.
+/// The results of jobs that ran in parallel.
 #[derive(Default)]
 struct Together {
-    /// What was not told yet.
+    /// Step records that are not committed yet.
     steps: Vec<StepRecord>,
     failed: Vec<Failed>,
-    /// Why this node may do nothing now.
+    /// The reason why this node cannot continue, if it cannot.
     here: Option<String>,
 }
 
 impl Together {
     fn take(&mut self, (server, record, result): Ended) {
         match result {
-            // Told by whoever does it.
+            // No record is kept, because the job will be run again and recorded then.
             Err(Hindered::Here(why)) => return self.here = Some(why),
             Err(Hindered::There(why)) => {
                 self.failed.push(Failed { server, address: record.server.clone(), why });
@@ -127,7 +128,7 @@ impl Together {
 }
 
 impl Worker {
-    /// An error: the log takes nothing from this node now.
+    /// Runs the operation to its end. An error means that this node cannot act or commit right now.
     async fn run(&self) -> Result<(), String> {
         loop {
             let found = self.tools.read(|state| {
@@ -165,18 +166,21 @@ impl Worker {
         }
     }
 
-    /// Does jobs side by side: those of a stage, or such as take something back. No other begins after a failure, unless `each` counts
-    /// for itself.
-    async fn all(&self, jobs: Vec<Job>, stage: Option<usize>, each: bool) -> Result<Together, String> {
-        let at_once = self.tools.read(|state| {
+    /// Runs the jobs of a stage, or rollback jobs if `stage` is `None`, in parallel. After a failure no
+    /// further job starts, unless `independent` is set.
+    async fn all(&self, jobs: Vec<Job>, stage: Option<usize>, independent: bool) -> Result<Together, String> {
+        let max_parallel = self.tools.read(|state| {
             let operation = state.operations.get(&self.id);
             operation.map_or(1, |operation| state.policy_of(&operation.cluster).moves_at_once as usize)
         });
         let (mut waiting, mut work, mut running) = (VecDeque::from(jobs), JoinSet::new(), 0);
         let (results, mut ended) = mpsc::unbounded_channel::<Ended>();
-        let (mut all, mut told) = (Together::default(), Instant::now());
+        let (mut outcome, mut last_progress) = (Together::default(), Instant::now());
         loop {
-            while running < at_once && all.here.is_none() && (each || all.failed.is_empty()) {
+            while running < max_parallel
+                && outcome.here.is_none()
+                && (independent || outcome.failed.is_empty())
+            {
                 let Some(job) = waiting.pop_front() else { break };
                 let (this, results) = (self.clone(), results.clone());
                 running += 1;
@@ -185,20 +189,21 @@ impl Worker {
                 }));
             }
             if running == 0 {
-                return all.here.take().map_or(Ok(all), Err);
+                return outcome.here.take().map_or(Ok(outcome), Err);
             }
-            let Some(one) = ended.recv().await else { return Ok(all) };
+            let Some(result) = ended.recv().await else { return Ok(outcome) };
             running -= 1;
-            all.take(one);
-            if let Some(stage) = stage.filter(|_| running > 0 && told.elapsed() >= TELL) {
-                let steps = std::mem::take(&mut all.steps);
+            outcome.take(result);
+            if let Some(stage) = stage.filter(|_| running > 0 && last_progress.elapsed() >= TELL) {
+                let steps = std::mem::take(&mut outcome.steps);
                 self.driver.commit(Change::AdvanceOperation { operation: self.id, stage, steps }).await?;
-                told = Instant::now();
+                last_progress = Instant::now();
             }
         }
     }
 
-    /// What MariaDB has purged is read with the inventory only, and the next plan may come sooner.
+    /// Requests an inventory of the servers whose binlogs were purged. On MariaDB only an inventory reads the
+    /// purged set, and the next plan may be made before the next regular one.
     async fn reread_binlogs(&self, operation: &Operation) {
         let purges = |job: &&Job| matches!(job.deed, Deed::Tend { chore: Chore::PurgeLogs { .. }, .. });
         let servers: Vec<ServerId> =
@@ -212,7 +217,8 @@ impl Worker {
         self.tools.read(|state| sequence::job::target(state, server))
     }
 
-    /// Of an operation that goes on where a job fails: who is not seen in his new place in time, with how he stands.
+    /// Waits until probes show each moved server replicating from its new source, and returns those that do
+    /// not, each with a message. Used for operations that continue after a failed job.
     async fn see(&self, operation: &Operation) -> Vec<(ServerId, String)> {
         let mut missing: Vec<(ServerId, Target)> = operation
             .stages
@@ -232,8 +238,9 @@ impl Worker {
                 self.tools.sleep(LOOK_AFTER).await;
             }
         }
-        let told =
-            |(server, source): (ServerId, Target)| (server, format!("it does not follow {}", source.address));
-        missing.into_iter().map(told).collect()
+        let describe = |(server, source): (ServerId, Target)| {
+            (server, format!("the server does not replicate from {}", source.address))
+        };
+        missing.into_iter().map(describe).collect()
     }
 }

@@ -1,4 +1,5 @@
-//! Driving what was started, and taking over what a predecessor left.
+//! Executes the recoveries that this leader started, and takes over those that a previous leader left
+//! unfinished.
 
 use std::time::Duration;
 
@@ -17,16 +18,17 @@ use crate::{
     server::{driver, group::SELF},
 };
 
-/// How long a successor gathers fresh verdicts before it cancels what may not have begun, milliseconds.
+/// How long a new leader waits for fresh verdicts before it cancels a failover that has no recorded side
+/// effects.
 const GATHER_MS: u64 = 2_500;
-/// A take-over that rests on verdicts and is committed later than this after its proposal gathers fresh ones again, milliseconds:
-/// more than `start_within`, or a log that is always that slow would never let it begin.
+/// If a takeover that depends on verdicts takes longer than this to commit, fresh verdicts are collected
+/// again. It is longer than `start_within_ms`, or a consistently slow log would never let the failover begin.
 const TAKEN_OVER_WITHIN_MS: u64 = 5_000;
-/// Pause after a take-over that was not committed.
+/// Delay after a takeover that could not be committed.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Whether a recovery goes on with fresh verdicts only: none of its side effects is on record. One that was given up is only
-/// undone, which asks for none.
+/// Returns whether a recovery may continue only with fresh verdicts: it is a failover without recorded side
+/// effects. A rollback needs no verdicts.
 fn is_unproven(recovery: &Recovery) -> bool {
     recovery.phase == Phase::Started
         && !recovery.side_effects
@@ -35,20 +37,20 @@ fn is_unproven(recovery: &Recovery) -> bool {
 }
 
 impl Leader {
-    /// A start of ours is committed. Later than `start_within` after its proposal, the world may have changed: fresh
-    /// verdicts are gathered first (P4).
+    /// Handles the commit of a start that this leader proposed. If the commit took longer than
+    /// `start_within_ms`, the failure may be over, so fresh verdicts are collected first (P4).
     pub(super) fn begin(&mut self, id: u64, term: u64, proposed: Proposed) {
         if term != self.leadership.term || self.driven.contains_key(&id) {
             return;
         }
         let (recovery, start_within_ms) =
             self.tools.read(|state| (state.recoveries.get(&id).cloned(), state.policy.start_within_ms));
-        // A request that was sent again is answered with what it started before. That may be another term's, which is taken
-        // over like any other (P4).
-        let ours = |recovery: &Recovery| {
+        // A retried request returns the recovery that it started the first time. That one may belong to
+        // another term, and must then be taken over like any other (P4).
+        let is_owned = |recovery: &Recovery| {
             recovery.driven_by(self.tools.node_id(), term) || planted(Mistake::ForeignRecoveryBegun)
         };
-        let Some(recovery) = recovery.filter(ours) else { return };
+        let Some(recovery) = recovery.filter(is_owned) else { return };
         let late = proposed.elapsed_ms(&self.tools) > start_within_ms;
         match late && recovery.kind == Kind::Failover && !planted(Mistake::LateStartExecuted) {
             true => self.resume_later(&recovery),
@@ -63,15 +65,16 @@ impl Leader {
         if let Some(why) = cancel {
             let _ = forward.try_send(Event::Cancel { why });
         }
-        // Nothing of a superseded one may come between the new one's steps: this one begins once that is gone.
-        let before = self.take_ended();
+        // Wait until superseded recoveries have stopped, so that none of their steps runs between the steps
+        // of this one.
+        let superseded = self.take_ended();
         let task = self.tools.start(async move {
-            for driven in before {
+            for driven in superseded {
                 drop(driven.events);
                 let _ = driven.task.await;
             }
-            let seen = observer.look(recovery.cluster.clone()).await;
-            let known = seen.map(|s| s.sets).unwrap_or_default();
+            let snapshot = observer.look(recovery.cluster.clone()).await;
+            let known = snapshot.map(|s| s.sets).unwrap_or_default();
             let mut driven = driver::drive(tools, recovery, (term, proposed), known, resumed);
             let _abort = AbortOnDrop(driven.task.abort_handle());
             loop {
@@ -92,7 +95,7 @@ impl Leader {
         self.driven.insert(id, driver::Driven { events: forward, task });
     }
 
-    /// Drivers of recoveries that run no more: superseded, or about to notice their end.
+    /// Removes and returns the handles of recoveries that the log no longer lists as running.
     fn take_ended(&mut self) -> Vec<driver::Driven> {
         let ended: Vec<u64> = self.tools.read(|state| {
             let runs = |id: &u64| state.recoveries.get(id).is_some_and(Recovery::running);
@@ -101,7 +104,7 @@ impl Leader {
         ended.into_iter().filter_map(|id| self.driven.remove(&id)).collect()
     }
 
-    /// Every running recovery of the state is driven here while this node leads.
+    /// Ensures that this leader executes every running recovery.
     pub(super) fn tend_recoveries(&mut self) {
         self.driven.retain(|_, driven| !driven.task.is_finished());
         let running: Vec<Recovery> = self.tools.read(|state| {
@@ -115,11 +118,11 @@ impl Leader {
         });
         for recovery in running {
             self.consider_end(&recovery.cluster);
-            let ours = self.driven.contains_key(&recovery.id)
+            let is_handled = self.driven.contains_key(&recovery.id)
                 || self.gathering.contains_key(&recovery.id)
                 || self.takeovers.contains_key(&recovery.id);
             let starting = self.gathered.starting.contains(&recovery.cluster);
-            if !ours && !starting {
+            if !is_handled && !starting {
                 self.resume(recovery);
             }
         }
@@ -129,7 +132,7 @@ impl Leader {
     }
 
     fn resume(&mut self, recovery: Recovery) {
-        tracing::warn!(recovery = recovery.id, phase = ?recovery.phase, "taking a recovery over");
+        tracing::warn!(recovery = recovery.id, phase = ?recovery.phase, "taking over an unfinished recovery");
         if is_unproven(&recovery) {
             return self.resume_later(&recovery);
         }
@@ -144,7 +147,8 @@ impl Leader {
         self.gathering.insert(recovery.id, self.tools.now_ms() + GATHER_MS);
     }
 
-    /// Fresh verdicts came in, or their time is over: goes on with each recovery that waited for them, or cancels it.
+    /// Checks each recovery that waits for fresh verdicts: continues it if a majority still agrees, and
+    /// cancels it after its deadline.
     pub(super) fn judge_resumed(&mut self) {
         let now = self.tools.now_ms();
         for (id, deadline) in self.gathering.clone() {
@@ -159,7 +163,9 @@ impl Leader {
                 self.take_over(recovery, dated_verdicts, None);
             } else if now >= deadline {
                 self.gathering.remove(&id);
-                let why = "no majority holds a fresh verdict any more, and nothing was promoted".to_owned();
+                let why =
+                    "a majority of the nodes no longer confirms the failure, and no replica was promoted"
+                        .to_owned();
                 self.take_over(recovery, Vec::new(), Some(why));
             } else {
                 self.call_round(&recovery.cluster);
@@ -173,7 +179,7 @@ impl Leader {
         })
     }
 
-    /// What verdicts on a recovery that runs are judged about.
+    /// Calls `judge` with the question that verdicts must answer for a running recovery.
     fn with_question<T>(&self, recovery: &Recovery, judge: impl FnOnce(&Question<'_>) -> T) -> T {
         self.tools.read(|state| {
             let about = state.question(&recovery.cluster, recovery.epoch, &recovery.old_primary.server);
@@ -191,15 +197,16 @@ impl Leader {
             let take_over = Change::TakeOver { recovery: id, evidence };
             let result = tools.group.propose(term, take_over, SELF, None).await;
             if let Err(error) = &result {
-                tracing::warn!(recovery = id, %error, "it was not taken over");
-                // A leader that lost its majority is refused at once, and would try again at once.
+                tracing::warn!(recovery = id, %error, "could not commit the takeover of the recovery");
+                // Without a quorum the proposal fails at once, so this delay prevents a busy loop.
                 tools.sleep(AGAIN).await;
             }
             let _ = inbox.send(Message::TakenOver { id, proposed, result }).await;
         }));
     }
 
-    /// One that rests on verdicts, and is committed late or behind a suspension of this machine, gathers fresh ones again.
+    /// Handles the result of a takeover. A failover that depends on verdicts collects fresh ones if the
+    /// commit was late or this machine was suspended meanwhile.
     pub(super) fn taken_over(
         &mut self,
         id: u64,
@@ -219,16 +226,16 @@ impl Leader {
         }
     }
 
-    /// A node has an answer from a primary on which a fence is being undone.
-    pub(super) fn primary_answers(&mut self, cluster: &ClusterId, how: &str) {
+    /// Tells a recovery that is rolling back its fence that a node has reached the old primary.
+    pub(super) fn primary_answers(&mut self, cluster: &ClusterId, evidence: &str) {
         if let Some(recovery) = self.holder(cluster).filter(Recovery::undoing) {
-            self.tell_of_an_answer(&recovery, how);
+            self.tell_of_an_answer(&recovery, evidence);
         }
     }
 
-    /// A failover whose primary a majority has called healthy again for as long as silence takes to be one is given up, where
-    /// nothing was promoted yet. At once would be too soon: a node whose attempts end without any word says so for a moment
-    /// after the last answer.
+    /// Aborts a failover before its point of no return if a majority has reported the primary healthy for
+    /// `silence_ms`. A shorter period would not do: a node whose probes hang still reports healthy for a
+    /// while after the last response.
     pub(super) fn consider_end(&mut self, cluster: &ClusterId) {
         let undoable = |recovery: &Recovery| !recovery.undoing() && recovery.phase < Phase::Intent;
         let Some(recovery) = self.holder(cluster).filter(undoable) else { return };
@@ -236,11 +243,11 @@ impl Leader {
         let dated_verdicts = self.gathered.lasting(cluster, self.tools.boottime_ms(), for_ms);
         let is_over = self.with_question(&recovery, |question| agreement::is_over(question, &dated_verdicts));
         if is_over {
-            self.tell_of_an_answer(&recovery, "a majority of the voters call it healthy");
+            self.tell_of_an_answer(&recovery, "a majority of the voters report it as healthy");
         }
     }
 
-    /// The recovery that holds a cluster's slot.
+    /// Returns the cluster's active recovery.
     fn holder(&self, cluster: &ClusterId) -> Option<Recovery> {
         self.tools.read(|state| {
             let slot = state.clusters.get(cluster).and_then(|c| c.slot)?;
@@ -248,9 +255,9 @@ impl Leader {
         })
     }
 
-    fn tell_of_an_answer(&self, recovery: &Recovery, how: &str) {
+    fn tell_of_an_answer(&self, recovery: &Recovery, evidence: &str) {
         if let Some(driven) = self.driven.get(&recovery.id) {
-            let _ = driven.events.try_send(Event::PrimaryAnswers { how: how.to_owned() });
+            let _ = driven.events.try_send(Event::PrimaryAnswers { how: evidence.to_owned() });
         }
     }
 }

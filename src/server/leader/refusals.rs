@@ -1,4 +1,5 @@
-//! What was refused, told to people once: at once, again when the reason changes, and again until it is in the log.
+//! Records an event when an automatic recovery is refused. There is one event per reason, retried until it is
+//! committed.
 
 use std::collections::BTreeMap;
 
@@ -21,15 +22,15 @@ pub(super) struct Refusals(BTreeMap<ClusterId, Told>);
 #[derive(Debug)]
 struct Told {
     reason: String,
-    /// One for all attempts: of one whose fate is not known and the next, the log keeps one.
+    /// The request id, shared by all attempts so that a retry after an unknown outcome is not logged twice.
     request: String,
     note: Change,
-    /// It is in the log, or on its way there.
+    /// Whether the event is committed or being committed.
     under_way: bool,
 }
 
 impl Refusals {
-    /// What is to be committed now, if anything, and under which request id.
+    /// Returns the request id and the event to commit, unless this refusal has already been submitted.
     fn news(
         &mut self,
         cluster: &ClusterId,
@@ -37,30 +38,31 @@ impl Refusals {
         unique: impl FnOnce() -> String,
     ) -> Option<(String, Change)> {
         let reason = refusal.reason();
-        if self.0.get(cluster).is_none_or(|told| told.reason != reason) {
+        if self.0.get(cluster).is_none_or(|event| event.reason != reason) {
             let note = Change::Note {
                 kind: EventKind::RecoveryRefused,
                 cluster: Some(cluster.clone()),
                 server: None,
                 text: format!("{reason}: {refusal}"),
             };
-            let told = Told { reason: reason.to_owned(), request: unique(), note, under_way: false };
-            self.0.insert(cluster.clone(), told);
-            tracing::warn!(%cluster, reason, %refusal, "a recovery is refused");
+            let event = Told { reason: reason.to_owned(), request: unique(), note, under_way: false };
+            self.0.insert(cluster.clone(), event);
+            tracing::warn!(%cluster, reason, %refusal, "automatic recovery refused");
         }
-        let told = self.0.get_mut(cluster)?;
-        let news = !std::mem::replace(&mut told.under_way, true);
-        news.then(|| (told.request.clone(), told.note.clone()))
+        let event = self.0.get_mut(cluster)?;
+        let is_new = !std::mem::replace(&mut event.under_way, true);
+        is_new.then(|| (event.request.clone(), event.note.clone()))
     }
 
-    /// It was not committed, or nobody knows: to be told again.
+    /// Marks the event for a retry after its commit failed or had an unknown outcome.
     fn failed(&mut self, cluster: &ClusterId, request: &str) {
-        if let Some(told) = self.0.get_mut(cluster).filter(|told| told.request == request) {
-            told.under_way = false;
+        if let Some(event) = self.0.get_mut(cluster).filter(|event| event.request == request) {
+            event.under_way = false;
         }
     }
 
-    /// Nothing is wrong any more, or a recovery began: what is refused from now on is news.
+    /// Forgets a cluster's last refusal once the failure is over or a recovery has started, so that the next
+    /// refusal is reported.
     pub(super) fn forget(&mut self, cluster: &ClusterId) {
         if planted(Mistake::RefusalToldOnce) {
             return;
@@ -70,16 +72,16 @@ impl Refusals {
 }
 
 impl Leader {
-    /// Puts a refusal into the log, unless it is there.
+    /// Records a refusal in the log, unless it is already recorded.
     pub(super) fn tell_refusal(&mut self, cluster: &ClusterId, refusal: &Refusal) {
         let host = &self.tools.ports.host;
         let Some((request, note)) = self.refusals.news(cluster, refusal, || host.unique()) else { return };
         let (group, term) = (self.tools.group.clone(), self.leadership.term);
         let (inbox, cluster) = (self.inbox.clone(), cluster.clone());
         self.work.spawn(self.tools.task(async move {
-            let told: Result<Committed, _> = group.propose(term, note, SELF, Some(request.clone())).await;
-            if let Err(error) = told {
-                tracing::info!(%cluster, %error, "a refusal is not in the log yet");
+            let event: Result<Committed, _> = group.propose(term, note, SELF, Some(request.clone())).await;
+            if let Err(error) = event {
+                tracing::info!(%cluster, %error, "could not record the refused recovery in the log; will retry");
                 let _ = inbox.send(Message::RefusalUntold { cluster, request }).await;
             }
         }));

@@ -1,4 +1,4 @@
-//! From verdicts to a proposed start.
+//! Evaluates the nodes' verdicts and proposes the start of a recovery.
 
 use std::time::Duration;
 
@@ -17,11 +17,12 @@ use crate::{
     server::{group::SELF, observer::ObserverHandle, pause_point, tools::Tools},
 };
 
-/// Pause between two urgent rounds on the same cluster, milliseconds.
+/// Minimum delay between two urgent probe rounds on the same cluster.
 const ROUND_PAUSE_MS: u64 = 150;
 
 impl Leader {
-    /// A verdict of unknown age counts for nothing: it only makes the leader ask.
+    /// Handles a node's verdict. A verdict of unknown age is not counted, but can still trigger an urgent
+    /// probe round.
     pub(super) fn hear_verdict(&mut self, verdict: Verdict, judged_ms: Option<u64>) {
         if !self.leadership.is_leader {
             return;
@@ -31,21 +32,22 @@ impl Leader {
         if verdict.finding == Finding::Healthy {
             self.primary_answers(&cluster, &format!("node {}", verdict.node));
         }
-        // An urgent round shows whether the primary answers. One whose commits are stalled does.
+        // An urgent round only tests whether the primary responds, which a primary with stalled commits does.
         let failing = verdict.failure().is_some_and(|(_, code, _)| {
             rows::repair(code) != Repair::Nothing && code != Code::PrimaryCannotCommit
         });
-        let unproven = verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness);
+        let needs_canary = verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness);
         self.gathered.take(verdict, judged_ms);
         self.start_if_agreed(&cluster);
         self.consider_end(&cluster);
         self.consider_witness(&cluster);
-        if (failing || unproven) && !self.gathered.starting.contains(&cluster) {
+        if (failing || needs_canary) && !self.gathered.starting.contains(&cluster) {
             self.call_round(&cluster);
         }
     }
 
-    /// Verdict changes go through the log, off the critical path: for people, and for the newest sequence of each node.
+    /// Logs a changed verdict in the background, for operators and to record each node's latest sequence
+    /// number.
     fn log_verdict(&mut self, verdict: &Verdict) {
         let key = (verdict.cluster.clone(), verdict.node);
         let label = verdict.label();
@@ -55,15 +57,15 @@ impl Leader {
         let now = self.tools.now_ms();
         let pending =
             self.logged.get(&key).is_some_and(|(l, at)| *l == label && now.saturating_sub(*at) < 5_000);
-        let news = known.as_ref() != Some(&label) && !pending;
-        if news || self.log_is_behind(verdict) {
+        let has_changed = known.as_ref() != Some(&label) && !pending;
+        if has_changed || self.log_is_behind(verdict) {
             self.remembered.goes_to_log(verdict.node, verdict.sequence);
             self.logged.insert(key, (label, now));
             self.commit_aside(Change::ReportVerdict { verdict: verdict.clone() });
         }
     }
 
-    /// Whether the log would let a restarted node begin with counts that were heard before.
+    /// Returns whether the log is so far behind that a restarted node could reuse sequence numbers.
     fn log_is_behind(&mut self, verdict: &Verdict) -> bool {
         let (tools, node) = (&self.tools, verdict.node);
         let newest = |state: &State| {
@@ -72,7 +74,7 @@ impl Leader {
         self.remembered.is_behind(node, verdict.sequence, || tools.read(newest))
     }
 
-    /// Whether the verdicts at hand allow a start, and if so proposes it.
+    /// Proposes a failover if the current verdicts justify one and nothing refuses it.
     pub(super) fn start_if_agreed(&mut self, id: &ClusterId) {
         if self.gathered.starting.contains(id) {
             return;
@@ -86,8 +88,8 @@ impl Leader {
             }
             return;
         };
-        let held = |state: &State| state.slot_refusal(&cluster, Kind::Failover).is_some();
-        if rows::repair(agreed.code) == Repair::Nothing || self.tools.read(held) {
+        let is_locked = |state: &State| state.slot_refusal(&cluster, Kind::Failover).is_some();
+        if rows::repair(agreed.code) == Repair::Nothing || self.tools.read(is_locked) {
             return;
         }
         self.on_failure_agreed(&cluster, agreed.code, gate.as_ref());
@@ -146,7 +148,7 @@ impl Leader {
         reply: Option<Asked>,
     ) {
         self.gathered.starting.remove(id);
-        let answer = match result {
+        let response = match result {
             Ok(Committed { outcome: Outcome::Done { id: recovery, .. }, term, .. }) => {
                 self.refusals.forget(id);
                 self.begin(recovery, term, proposed);
@@ -159,33 +161,33 @@ impl Leader {
                 Err(StartError::Refused(refusal))
             }
             Ok(_) => {
-                let what = "the start had no outcome".into();
+                let what = "the start of the recovery returned no outcome".into();
                 Err(StartError::NotCommitted(ProposeError::Unknown { what }))
             }
             Err(error) => {
-                tracing::warn!(cluster = %id, %error, "a start was not committed");
+                tracing::warn!(cluster = %id, %error, "could not commit the start of a recovery");
                 Err(StartError::NotCommitted(error))
             }
         };
         if let Some(reply) = reply {
-            let _ = reply.send(answer);
+            let _ = reply.send(response);
         }
     }
 
-    /// Asks every node for an urgent probe of this primary, this one included.
+    /// Asks every voter, including this node, to probe the cluster's primary at once.
     pub(super) fn call_round(&mut self, id: &ClusterId) {
         let (now, called_ms) = (self.tools.now_ms(), self.tools.boottime_ms());
         if self.gathered.rounds.get(id).is_some_and(|since| now.saturating_sub(*since) < ROUND_PAUSE_MS) {
             return;
         }
-        let bound_ms = self.tools.read(|state| state.policy_of(id).urgent_round_ms);
-        let busy_until = now + bound_ms;
+        let timeout_ms = self.tools.read(|state| state.policy_of(id).urgent_round_ms);
+        let busy_until = now + timeout_ms;
         self.gathered.rounds.insert(id.clone(), busy_until);
         for node in self.tools.ports.log.membership().voters {
             let (tools, observer, inbox, cluster) =
                 (self.tools.clone(), self.observer.clone(), self.inbox.clone(), id.clone());
             self.work.spawn(self.tools.task(async move {
-                let verdict = ask(&tools, &observer, node, &cluster, bound_ms).await;
+                let verdict = ask(&tools, &observer, node, &cluster, timeout_ms).await;
                 let _ = inbox.send(Message::RoundEnded { cluster, called_ms, verdict }).await;
             }));
         }
@@ -205,7 +207,8 @@ impl Leader {
     }
 }
 
-/// Most nodes see the primary well again. One that hears nothing for a moment, or says nothing yet, ends no failure.
+/// Returns whether more nodes report the primary as healthy than as failed. Nodes without recent probe
+/// results count for neither side.
 fn is_over(dated_verdicts: &[DatedVerdict]) -> bool {
     let failing = dated_verdicts.iter().filter(|dated| dated.verdict.failure().is_some()).count();
     let healthy = dated_verdicts.iter().filter(|dated| dated.verdict.finding == Finding::Healthy).count();
@@ -217,24 +220,27 @@ async fn ask(
     observer: &ObserverHandle,
     node: u64,
     cluster: &ClusterId,
-    bound_ms: u64,
+    timeout_ms: u64,
 ) -> Option<Verdict> {
     if node == tools.node_id() {
-        return observer.urgent(cluster.clone(), bound_ms).await;
+        return observer.urgent(cluster.clone(), timeout_ms).await;
     }
-    let limit = Duration::from_millis(bound_ms + 500);
-    let answer = tools.within(limit, tools.ports.peers.urgent(node, cluster.clone(), bound_ms)).await?;
-    let verdict = answer.map_err(|why| tracing::debug!(node, why, "no urgent verdict")).ok()?;
-    // A node speaks for itself, of what it was asked; a majority is made of voters, not of voices.
+    let limit = Duration::from_millis(timeout_ms + 500);
+    let response = tools.within(limit, tools.ports.peers.urgent(node, cluster.clone(), timeout_ms)).await?;
+    let verdict = response
+        .map_err(|why| tracing::debug!(node, why, "the node returned no verdict for the urgent probe round"))
+        .ok()?;
+    // Accept only the node's own verdict on the requested cluster, so that each voter is counted once.
     if verdict.node != node || &verdict.cluster != cluster {
-        let (spoke_for, of) = (verdict.node, &verdict.cluster);
-        tracing::warn!(node, spoke_for, %of, asked = %cluster, "an urgent verdict is not believed");
+        let (verdict_node, verdict_cluster) = (verdict.node, &verdict.cluster);
+        tracing::warn!(node, verdict_node, %verdict_cluster, %cluster, "ignoring an urgent verdict that names another node or cluster");
         return None;
     }
     Some(verdict)
 }
 
-/// The start that an agreed problem asks for: who is revoked, and what protects the cluster.
+/// Builds the command that starts a recovery for an agreed failure, including the replicas to stop and the
+/// semi-sync configuration.
 pub fn start_of(
     cluster: &Cluster,
     agreed: &Agreed,
@@ -258,7 +264,8 @@ pub fn start_of(
     }
 }
 
-/// Semi-sync in force.
+/// Returns the required number of acknowledgements and the semi-sync replicas, if semi-sync protects the
+/// cluster.
 pub fn semi_sync(cluster: &Cluster) -> Option<(u32, Vec<crate::model::server::ServerId>)> {
     match &cluster.durability {
         Durability::SemiSync { acks, ackers } => Some((*acks, ackers.clone())),

@@ -1,7 +1,9 @@
-//! The last resort where nothing proves whether a silent primary lives: one receiver is restarted, and testifies (ADR 0005).
+//! The canary test, the last resort when nothing shows whether a silent primary is alive: one replica's
+//! receiver is restarted to see whether it can reconnect (ADR 0005). The log and the API call that replica a
+//! witness.
 //!
-//! Called by the leader after its commit, and only by that; a successor restarts nothing, and only sees to it that the
-//! receiver runs again.
+//! Only the leader that committed the test restarts the receiver. A later leader only makes sure that the
+//! receiver is running again.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,13 +21,13 @@ use crate::{
     server::{driver::Driver, group::SELF, marks, observer::ObserverHandle, tools::Tools},
 };
 
-/// Pause before a cluster's witness is looked after again, or a refused call is made again.
+/// Delay before a failed or refused canary task is retried.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How old facts may be on which a witness is chosen, milliseconds.
+/// Maximum age of the facts from which a canary replica is chosen.
 const FRESH_MS: u64 = 5_000;
 
 impl Leader {
-    /// Whether the verdicts at hand ask for a witness, and if so calls one.
+    /// Starts a canary test if a majority of the current verdicts asks for one.
     pub(super) fn consider_witness(&mut self, id: &ClusterId) {
         if self.witnesses.contains(id) || self.gathered.starting.contains(id) {
             return;
@@ -52,13 +54,14 @@ impl Leader {
         };
         self.attend(id.clone(), async move {
             if let Err(refusal) = call.call().await {
-                tracing::info!(cluster = %call.cluster.id, reason = refusal.reason(), %refusal, "no witness");
+                tracing::info!(cluster = %call.cluster.id, reason = refusal.reason(), %refusal, "the canary replica test was refused");
                 call.tools.sleep(PAUSE).await;
             }
         });
     }
 
-    /// Calls whose receiver was not yet seen started again, this leader's or a predecessor's.
+    /// Makes sure that canary replicas from earlier tests, by this or a previous leader, have their receiver
+    /// running again.
     pub(super) fn tend_witnesses(&mut self) {
         let open: Vec<(ClusterId, Witness)> = self.tools.read(|state| {
             let free =
@@ -71,7 +74,7 @@ impl Leader {
                 Driver::new(&tools, self.leadership.term, Warrant::Witness(cluster.clone(), witness.id));
             self.attend(cluster.clone(), async move {
                 if let Err(why) = driver.run(&mut sequence::witness::settle(cluster.clone(), witness)).await {
-                    tracing::warn!(%cluster, %why, "a witness is not seen started again yet");
+                    tracing::warn!(%cluster, %why, "could not confirm that the canary replica's IO thread is running again; will retry");
                     tools.sleep(PAUSE).await;
                 }
             });
@@ -88,7 +91,7 @@ impl Leader {
     }
 }
 
-/// Whether a verdict says that only a witness can tell.
+/// Returns whether a verdict says that only a canary test can decide.
 pub(super) fn asks(dated: &DatedVerdict) -> bool {
     dated.verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness)
 }
@@ -105,14 +108,14 @@ struct Call {
     term: u64,
     cluster: Cluster,
     evidence: Vec<DatedVerdict>,
-    /// When the ages of that were read.
+    /// When the ages of the verdicts in `evidence` were computed.
     proposed: Proposed,
 }
 
 impl Call {
     async fn call(&self) -> Result<(), Refusal> {
-        let sets = self.seen().await;
-        let wish = Previewed {
+        let inputs = self.seen().await;
+        let request = Previewed {
             kind: Kind::Failover,
             to: None,
             waived: Vec::new(),
@@ -121,7 +124,7 @@ impl Call {
             semi_sync: start::semi_sync(&self.cluster),
         };
         let (replica, candidate) =
-            self.tools.read(|state| witness::choose(state, &self.cluster, &wish, &sets))?;
+            self.tools.read(|state| witness::choose(state, &self.cluster, &request, &inputs))?;
         let Some(subject) = self.cluster.primary.clone() else { return Ok(()) };
         let change = Change::CallWitness(Box::new(CallWitness {
             cluster: self.cluster.id.clone(),
@@ -137,27 +140,29 @@ impl Call {
                 Outcome::Refused(refusal) => return Err(refusal),
                 _ => self.restart().await,
             },
-            Err(error) => tracing::info!(cluster = %self.cluster.id, %error, "a witness was not called"),
+            Err(error) => {
+                tracing::info!(cluster = %self.cluster.id, %error, "could not commit the canary replica test")
+            }
         }
         Ok(())
     }
 
     async fn seen(&self) -> Sets {
         let others = marks::of_others(&self.tools, &self.cluster.id);
-        let (seen, others) = tokio::join!(self.observer.look(self.cluster.id.clone()), others);
-        let mut seen = seen.unwrap_or_default();
-        others.into_iter().for_each(|of_node| seen.sets.raise(of_node));
-        let fresh = seen
+        let (snapshot, others) = tokio::join!(self.observer.look(self.cluster.id.clone()), others);
+        let mut snapshot = snapshot.unwrap_or_default();
+        others.into_iter().for_each(|watermarks| snapshot.sets.raise(watermarks));
+        let fresh = snapshot
             .observations
             .iter()
-            .filter(|(_, o)| o.answered_ms.is_some_and(|at| seen.now_ms.saturating_sub(at) <= FRESH_MS))
+            .filter(|(_, o)| o.answered_ms.is_some_and(|at| snapshot.now_ms.saturating_sub(at) <= FRESH_MS))
             .filter(|(server, _)| self.cluster.primary.as_ref() != Some(*server))
             .filter_map(|(server, o)| Some((server.clone(), o.facts.as_deref()?.clone())));
         let facts: BTreeMap<_, _> = fresh.collect();
-        Sets { facts, ..seen.sets }
+        Sets { facts, ..snapshot.sets }
     }
 
-    /// Only right after the commit: later the world may have changed, and the receiver is left alone.
+    /// Restarts the canary's receiver, unless the commit was late: by then the situation may have changed.
     async fn restart(&self) {
         let (witness, within_ms) = self.tools.read(|state| {
             let witness = state.clusters.get(&self.cluster.id).and_then(|c| c.witness.clone());
@@ -166,11 +171,11 @@ impl Call {
         let Some(witness) = witness.filter(|w| w.owner == (self.tools.node_id(), self.term)) else { return };
         let cluster = &self.cluster.id;
         if self.proposed.elapsed_ms(&self.tools) > within_ms {
-            return tracing::warn!(%cluster, "the call of a witness was committed too late");
+            return tracing::warn!(%cluster, "skipping the canary replica test because its commit took too long");
         }
         let driver = Driver::new(&self.tools, self.term, Warrant::Witness(cluster.clone(), witness.id));
         if let Err(why) = driver.run(&mut sequence::witness::restart(cluster.clone(), witness)).await {
-            tracing::warn!(%cluster, %why, "a witness is not seen restarted");
+            tracing::warn!(%cluster, %why, "could not confirm the restart of the canary replica's IO thread");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One job on one server: how often it is tried, and its line in the record.
+//! Runs one job of an operation on one server, with retries, and produces its step record.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use crate::{
     server::driver::Hindered,
 };
 
-/// How often a server is tried that could not be moved, and the pause between: it may have dropped a connection.
+/// Number of attempts for a job. A failure may be no more than a dropped connection.
 const TRIES: usize = 3;
 const TRY_AFTER: Duration = Duration::from_millis(200);
 
-/// A job that ended: on whom, for the reader, and why where it was not done.
+/// A finished job: its server, its step record and its result.
 pub(super) type Ended = (ServerId, StepRecord, Result<(), Hindered>);
 
 impl Worker {
-    /// Does a job. `back`: it takes another one back.
-    pub(super) async fn job(&self, job: Job, back: bool) -> Ended {
+    /// Runs a job. `is_rollback` means that the job reverts an earlier one.
+    pub(super) async fn job(&self, job: Job, is_rollback: bool) -> Ended {
         let at_ms = self.tools.now_ms();
-        let result = self.tried(&job, back, at_ms + job::CATCH_UP_MS).await;
+        let result = self.tried(&job, is_rollback, at_ms + job::CATCH_UP_MS).await;
         let name = match &job.deed {
             Deed::Follow { .. } => "follow",
             Deed::Leave { .. } => "leave",
@@ -31,27 +31,35 @@ impl Worker {
         };
         let server = self.target(&job.server);
         let record = StepRecord {
-            step: if back { format!("{name}_back") } else { name.to_owned() },
+            step: if is_rollback { format!("{name}_back") } else { name.to_owned() },
             server: server.map_or_else(|| job.server.0.clone(), |server| server.address.to_string()),
             node: self.tools.node_id(),
             outcome: match &result {
                 Ok(note) => job::told(&job, note),
-                Err(hindered) => format!("failed: {hindered}"),
+                Err(error) => format!("failed: {error}"),
             },
             at_ms: at_ms.saturating_sub(self.began_ms),
             took_ms: self.tools.now_ms().saturating_sub(at_ms),
         };
-        tracing::info!(operation = self.id, server = record.server, outcome = record.outcome, "job");
+        tracing::info!(
+            operation = self.id,
+            server = record.server,
+            outcome = record.outcome,
+            "a job of the operation finished"
+        );
         (job.server, record, result.map(drop))
     }
 
-    /// A move looks where things stand before each step, and most chores name an end: they may be begun again.
-    async fn tried(&self, job: &Job, back: bool, until_ms: u64) -> Result<String, Hindered> {
-        let once = matches!(&job.deed, Deed::Tend { chore, .. } if !chore.names_an_end());
+    /// Runs a job and retries it if that is safe. A move checks the current state before each step, and most
+    /// server commands are idempotent.
+    async fn tried(&self, job: &Job, is_rollback: bool, until_ms: u64) -> Result<String, Hindered> {
+        let once = matches!(&job.deed, Deed::Tend { chore: command, .. } if !command.names_an_end());
         let mut left = if once { 1 } else { TRIES };
         loop {
-            let mut sequence =
-                self.tools.read(|state| job::of(state, job, back, until_ms)).map_err(Hindered::There)?;
+            let mut sequence = self
+                .tools
+                .read(|state| job::of(state, job, is_rollback, until_ms))
+                .map_err(Hindered::There)?;
             left -= 1;
             match self.driver.run(&mut *sequence).await {
                 Err(Hindered::There(_)) if left > 0 => self.tools.sleep(TRY_AFTER).await,
