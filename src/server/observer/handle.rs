@@ -1,4 +1,4 @@
-//! What the observer is asked, what it tells, and what it shows.
+//! The observer's interface: its requests, its events and its published snapshots.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,92 +25,78 @@ use crate::{
     server::tools::Tools,
 };
 
-/// What is asked of the observer.
+/// A request to the observer.
 pub enum Input {
-    /// The leader's urgent round on the primary of a cluster.
+    /// Runs this node's part of the leader's urgent probe round on a cluster's primary.
     Urgent {
-        /// Which.
         cluster: ClusterId,
-        /// Bound, milliseconds.
+        /// The probe's timeout in milliseconds.
         bound_ms: u64,
-        /// This node's verdict at its end.
+        /// Receives this node's verdict after the probe.
         reply: oneshot::Sender<Option<Verdict>>,
     },
-    /// All that is seen of a cluster.
-    Look {
-        /// Which.
-        cluster: ClusterId,
-        /// The answer.
-        reply: oneshot::Sender<Option<Seen>>,
-    },
-    /// What is mended by itself, besides a dead primary.
-    Ailing {
-        /// In which cluster.
-        cluster: ClusterId,
-        /// The answer.
-        reply: oneshot::Sender<Option<Ailing>>,
-    },
-    /// Probe all servers of this cluster now.
+    /// Returns a snapshot of a cluster's observations.
+    Look { cluster: ClusterId, reply: oneshot::Sender<Option<Seen>> },
+    /// Returns a cluster's automatically repairable problems, other than a failed primary.
+    Ailing { cluster: ClusterId, reply: oneshot::Sender<Option<Ailing>> },
+    /// Probes all servers of a cluster now.
     Reprobe(ClusterId),
-    /// What servers answered that were asked since then.
+    /// Returns the results of the probes that began at or after `since_ms`.
     Answers {
-        /// Of which cluster.
         cluster: ClusterId,
-        /// This node's milliseconds.
+        /// A time on this node's monotonic clock.
         since_ms: u64,
-        /// The answer.
         reply: oneshot::Sender<Answers>,
     },
-    /// Read a full inventory of these servers now.
+    /// Reads a full inventory of these servers now.
     Inventory(Vec<ServerId>),
-    /// An urgent attempt of ours ended.
+    /// An urgent probe by this node has ended.
     UrgentEnded {
-        /// Which cluster.
         cluster: ClusterId,
-        /// Who was its primary then.
+        /// The server that was the primary when the probe began.
         of: ServerId,
-        /// When it began, this node's milliseconds.
+        /// When the probe began, on this node's monotonic clock.
         began_ms: u64,
-        /// It was the whole bound without an answer.
+        /// Whether the server sent nothing before the timeout.
         silent: bool,
     },
 }
 
-/// What servers have said since some moment.
+/// The results of the probes that began after a given time.
 #[derive(Default)]
 pub struct Answers {
-    /// Of those that answered.
+    /// The facts of the servers that responded.
     pub facts: BTreeMap<ServerId, Arc<ServerFacts>>,
-    /// Each has answered, or failed to.
+    /// Whether every server has either responded or failed.
     pub is_whole: bool,
 }
 
-/// First pause between two looks at them, milliseconds; it grows by as much each time.
+/// Initial interval between two polls for probe responses. The interval grows by the same amount each time.
 const ANSWERS_AFTER_MS: u64 = 1;
 
-/// For so long after a change of roles a server may be shown as it stood before, milliseconds: one that answers says otherwise by
-/// then.
+/// How long after a topology change a server's old readings are tolerated. A reachable server has been probed
+/// again by then.
 pub const SETTLED_MS: u64 = 3_000;
 
-/// A cluster as this node sees it.
+/// A snapshot of this node's observations of a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Seen {
     /// Observations by server.
     pub observations: BTreeMap<ServerId, Observation>,
-    /// This node's monotonic milliseconds of it all.
+    /// The time of the snapshot, on this node's monotonic clock.
     pub now_ms: u64,
-    /// Since when, in the same milliseconds, the cluster has its present primary and nothing changes its structure:
-    /// what was read before says nothing about who follows whom.
+    /// When the primary last changed or a recovery or operation last ended, on the same clock. Earlier
+    /// readings may show an outdated topology.
     pub shape_since_ms: u64,
-    /// Some of it is from before that.
+    /// Whether some readings predate `shape_since_ms` and are still expected to be replaced.
     pub settles: bool,
     /// The primary epoch that the observer has followed the log up to.
     pub epoch: u64,
     /// Whether a recovery was running, as far as the observer has followed the log.
     pub is_recovering: bool,
-    /// Members that an operation is moving or tending.
+    /// Members that an operation is moving or running a command on.
     pub moving: BTreeSet<ServerId>,
-    /// High-water marks and the primary's last set, for a decision.
+    /// GTID watermarks and the primary's last known GTID set, for choosing a candidate.
     pub sets: Sets,
 }
 
@@ -118,43 +104,37 @@ impl Seen {
     /// Returns whether a recovery or an operation has ended in the log that the observer had not noticed yet. `shape_since_ms` is
     /// then too early, and facts from before that end would pass for current.
     pub fn is_behind(&self, state: &State, cluster: &Cluster) -> bool {
-        let is_held =
+        let is_in_operation =
             |server| state.open_operations(&cluster.id).any(|open| open.holds().any(|held| held == server));
         self.epoch != cluster.epoch
             || self.is_recovering && cluster.slot.is_none()
-            || !self.moving.iter().all(is_held)
+            || !self.moving.iter().all(is_in_operation)
     }
 }
 
-/// What the observer tells the rest of the node.
+/// An event from the observer to the reporter.
 #[derive(Debug, Clone)]
 pub enum Sighting {
-    /// A verdict that is new, or still holds and is worth repeating.
+    /// A new verdict, or the periodic repetition of an unchanged one.
     Verdict {
-        /// It.
         verdict: Verdict,
-        /// When it was reached, milliseconds of this node's CLOCK_BOOTTIME.
+        /// When the verdict was reached, in milliseconds of this node's CLOCK_BOOTTIME.
         judged_ms: u64,
     },
-    /// A server answered that a standing order is about, or that takes writes and is not the primary.
-    Answered {
-        /// Who.
-        server: ServerId,
-        /// What it said.
-        facts: Arc<ServerFacts>,
-    },
+    /// A probe response from a server that has a pending fence, or that is writable and not the primary.
+    Answered { server: ServerId, facts: Arc<ServerFacts> },
 }
 
-/// What is seen of a cluster, and what is wrong with it, for people.
+/// A cluster's published observations and problems.
 #[derive(Debug, Default)]
 pub struct Shown {
-    /// What is seen.
+    /// The observations.
     pub seen: Seen,
-    /// What is wrong with the primary. The servers are judged when somebody asks.
+    /// The primary's problems. Those of the other servers are computed on demand.
     pub problems: Vec<Problem>,
 }
 
-/// What is seen of each cluster, as last published: for readers who must not wait.
+/// The latest published snapshot of each cluster, for readers that must not wait for the observer task.
 #[derive(Clone, Default)]
 pub struct Views(Arc<Published>);
 
@@ -165,18 +145,18 @@ struct Published {
 }
 
 impl Views {
-    /// A cluster as last published.
+    /// Returns a cluster's latest snapshot.
     pub fn of(&self, cluster: &ClusterId) -> Option<Arc<Shown>> {
         self.lock().get(cluster).cloned()
     }
 
-    /// Whether anybody reads them.
+    /// Returns whether anything reads the snapshots.
     pub(super) fn wanted(&self) -> bool {
         self.0.wanted.load(Ordering::Relaxed)
     }
 
-    pub(super) fn show(&self, cluster: ClusterId, shown: Shown) {
-        self.lock().insert(cluster, Arc::new(shown));
+    pub(super) fn show(&self, cluster: ClusterId, snapshot: Shown) {
+        self.lock().insert(cluster, Arc::new(snapshot));
     }
 
     pub(super) fn forget(&self, cluster: &ClusterId) {
@@ -196,51 +176,52 @@ pub struct ObserverHandle {
 }
 
 impl ObserverHandle {
-    /// This node's part of an urgent round.
+    /// Runs this node's part of an urgent probe round and returns its verdict.
     pub async fn urgent(&self, cluster: ClusterId, bound_ms: u64) -> Option<Verdict> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.inputs.send(Input::Urgent { cluster, bound_ms, reply }).await.ok()?;
-        answer.await.ok().flatten()
+        response.await.ok().flatten()
     }
 
-    /// All that is seen of a cluster.
+    /// Returns a current snapshot of a cluster's observations.
     pub async fn look(&self, cluster: ClusterId) -> Option<Seen> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.inputs.send(Input::Look { cluster, reply }).await.ok()?;
-        answer.await.ok().flatten()
+        response.await.ok().flatten()
     }
 
-    /// What is mended by itself, besides a dead primary; `None` for a cluster that this node does not watch.
+    /// Returns a cluster's automatically repairable problems, other than a failed primary. Returns `None` if
+    /// this node does not watch the cluster.
     pub async fn ailing(&self, cluster: ClusterId) -> Option<Ailing> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.inputs.send(Input::Ailing { cluster, reply }).await.ok()?;
-        answer.await.ok().flatten()
+        response.await.ok().flatten()
     }
 
-    /// What is seen, as last published. Nothing is published before the first call.
+    /// Returns the published snapshots. The observer publishes none before the first call.
     pub fn views(&self) -> Views {
         self.views.0.wanted.store(true, Ordering::Relaxed);
         self.views.clone()
     }
 
-    /// What the servers of a cluster say now, those that do so `within`. Over the probes' connections: a login on each would take longer
-    /// than most operations.
+    /// Probes all servers of a cluster and returns the facts of those that respond within `timeout`. It uses
+    /// the probes' connections, because logging in to each server would take longer than most operations.
     pub async fn ask_all(
         &self,
         tools: &Tools,
         cluster: &ClusterId,
-        within: Duration,
+        timeout: Duration,
     ) -> BTreeMap<ServerId, Arc<ServerFacts>> {
-        let (since_ms, mut pause_ms) = (tools.now_ms(), 0);
+        let (since_ms, mut interval_ms) = (tools.now_ms(), 0);
         self.reprobe(cluster.clone()).await;
         loop {
-            pause_ms += ANSWERS_AFTER_MS;
-            tools.sleep(Duration::from_millis(pause_ms)).await;
-            let (reply, answer) = oneshot::channel();
+            interval_ms += ANSWERS_AFTER_MS;
+            tools.sleep(Duration::from_millis(interval_ms)).await;
+            let (reply, response) = oneshot::channel();
             let _ = self.inputs.send(Input::Answers { cluster: cluster.clone(), since_ms, reply }).await;
-            let said = answer.await.unwrap_or_default();
-            if said.is_whole || Duration::from_millis(tools.now_ms() - since_ms) >= within {
-                return said.facts;
+            let responses = response.await.unwrap_or_default();
+            if responses.is_whole || Duration::from_millis(tools.now_ms() - since_ms) >= timeout {
+                return responses.facts;
             }
         }
     }
@@ -250,7 +231,7 @@ impl ObserverHandle {
         let _ = self.inputs.send(Input::Reprobe(cluster)).await;
     }
 
-    /// Asks for a full inventory soon.
+    /// Requests a full inventory of these servers.
     pub async fn inventory(&self, servers: Vec<ServerId>) {
         let _ = self.inputs.send(Input::Inventory(servers)).await;
     }

@@ -1,13 +1,14 @@
-//! A server's present life, from its start on: whether it was seen, in that life, to hold all that the primary had
-//! executed. Pure.
+//! Tracks whether a server has caught up with the primary since it was last started. Does no I/O.
 //!
-//! A machine that lost power may have lost received transactions that it had acknowledged. Whatever that was, the primary
-//! had executed it before; so the *goal* is the primary's set as of a reading that began after the new life was seen.
-//! A server that passes the goal holds all of that again (P6, `core::plan::marks`).
+//! A machine that lost power may have lost transactions that it had received and acknowledged. The primary
+//! had executed all of those before the restart. So the *goal* is the primary's GTID set from a reading that
+//! began after the restart was observed, and a server that reaches the goal has all of them again (P6,
+//! `core::plan::marks`).
 //!
-//! A run is identified by its start time, which two starts within a few seconds share. Until the server has been up for
-//! [`DATED_FROM_S`], only an unbroken probe connection proves that it has not restarted. Evidence from that period is kept while
-//! the connection lasts, and counts once the start time is unambiguous, even if the primary has died by then.
+//! A run of the server is identified by its start time, but two starts within a few seconds can have the same
+//! one. Until the server has been up for [`DATED_FROM_S`], only an unbroken probe connection proves that it
+//! has not restarted. Evidence from that period is kept while the connection lasts, and counts once the start
+//! time is unambiguous, even if the primary has died by then.
 
 #[cfg(test)]
 mod tests;
@@ -17,19 +18,19 @@ use crate::model::{
     gtid::GtidSet,
 };
 
-/// What a server is in its cluster while it is read.
+/// A server's role at the time of a reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// The primary: what it executed is what the others are measured by.
+    /// The primary, whose executed set defines the other servers' goal.
     Primary,
-    /// It receives from its source as the state records it.
+    /// A replica whose receiver is running from its recorded source.
     Receives,
-    /// It follows nobody, or another than the state says: what it holds proves nothing.
+    /// A server that is not receiving from its recorded source. Its GTID set proves nothing.
     Other,
 }
 
 impl Part {
-    /// The part of a server that is not the primary, by its channel from the source that the state records.
+    /// Returns a replica's role, given the state of the receiver from its recorded source.
     pub fn of_replica(receiver: Option<Receiver>) -> Self {
         match receiver {
             Some(Receiver::Running) => Self::Receives,
@@ -38,10 +39,10 @@ impl Part {
     }
 }
 
-/// One life of a server.
+/// The catch-up state of one run of a server process.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Life {
-    /// Its start, as its facts date it, Unix seconds.
+    /// The start time that the server reports, in Unix seconds.
     started_at_s: u64,
     /// The uptime at the last reading, seconds.
     uptime_s: Option<u64>,
@@ -49,17 +50,18 @@ pub struct Life {
     is_dated: bool,
     /// The first reading since which the server is known not to have restarted, monotonic milliseconds.
     known_since_ms: Option<u64>,
-    /// What it must be seen to hold: the primary's set, by a reading that began after `known_since_ms`.
+    /// The GTID set that the server must reach: the primary's, from a reading that began after
+    /// `known_since_ms`.
     goal: Option<GtidSet>,
     has_passed_goal: bool,
 }
 
 impl Life {
-    /// Takes in a reading that ended at `at_ms`; begins a new life when the server was started anew.
-    pub fn read(life: &mut Option<Self>, facts: &ServerFacts, part: Part, at_ms: u64) {
-        let Some(started_at_s) = facts.started_at_s else { return *life = None };
-        let same = life.take().filter(|life| is_same_start(life.started_at_s, started_at_s));
-        let mut read = same.unwrap_or(Self {
+    /// Updates `run` with a reading that ended at `at_ms`. Starts a new run if the server has restarted.
+    pub fn read(run: &mut Option<Self>, facts: &ServerFacts, role: Part, at_ms: u64) {
+        let Some(started_at_s) = facts.started_at_s else { return *run = None };
+        let same = run.take().filter(|run| is_same_start(run.started_at_s, started_at_s));
+        let mut current = same.unwrap_or(Self {
             started_at_s,
             uptime_s: None,
             is_dated: false,
@@ -67,18 +69,18 @@ impl Life {
             goal: None,
             has_passed_goal: false,
         });
-        if facts.uptime_s < read.uptime_s {
-            read.interrupt();
+        if facts.uptime_s < current.uptime_s {
+            current.interrupt();
         }
-        read.uptime_s = facts.uptime_s;
-        read.is_dated |= facts.uptime_s.is_some_and(|up| up >= DATED_FROM_S);
-        read.known_since_ms.get_or_insert(at_ms);
-        read.has_passed_goal |= match part {
-            Part::Primary => read.is_dated,
-            Part::Receives => read.goal.as_ref().is_some_and(|goal| facts.in_hand().contains(goal)),
+        current.uptime_s = facts.uptime_s;
+        current.is_dated |= facts.uptime_s.is_some_and(|up| up >= DATED_FROM_S);
+        current.known_since_ms.get_or_insert(at_ms);
+        current.has_passed_goal |= match role {
+            Part::Primary => current.is_dated,
+            Part::Receives => current.goal.as_ref().is_some_and(|goal| facts.in_hand().contains(goal)),
             Part::Other => false,
         };
-        *life = Some(read);
+        *run = Some(current);
     }
 
     /// Handles a probe that failed or used a new connection. A server that has only just started may have restarted unnoticed.
@@ -88,19 +90,20 @@ impl Life {
         }
     }
 
-    /// Takes in what the primary had executed, by a reading that began at `began_ms`. A goal stays until it is passed, so that
-    /// one that catches up for an hour passes it on its way; unless the primary itself lost a part of it. Whether it is a new
-    /// goal: then it is worth a look at once.
+    /// Sets the goal from the primary's executed set, read at `began_ms`. An existing goal is kept unless the
+    /// primary itself has lost part of it, so that a replica which lags for an hour still reaches it. Returns
+    /// whether the goal is new, in which case the server should be probed at once.
     pub fn measure(&mut self, executed: &GtidSet, began_ms: u64) -> bool {
-        let stands = self.goal.as_ref().is_some_and(|goal| executed.contains(goal));
-        if self.has_passed_goal || stands || self.known_since_ms.is_none_or(|since| began_ms < since) {
+        let is_goal_valid = self.goal.as_ref().is_some_and(|goal| executed.contains(goal));
+        if self.has_passed_goal || is_goal_valid || self.known_since_ms.is_none_or(|since| began_ms < since) {
             return false;
         }
         self.goal = Some(executed.position());
         true
     }
 
-    /// Another primary: what the last one had executed and nobody received is no goal any more.
+    /// Drops the goal after a change of primary, because it may contain transactions that no replica
+    /// received.
     pub fn forget_goal(&mut self) {
         self.goal = None;
     }
@@ -110,7 +113,7 @@ impl Life {
         self.has_passed_goal
     }
 
-    /// The start since which it was seen caught up, Unix seconds.
+    /// Returns the start time, in Unix seconds, of the run in which the server was seen to have caught up.
     pub fn caught_up_since(&self) -> Option<u64> {
         (self.has_passed_goal && self.is_dated).then_some(self.started_at_s)
     }
