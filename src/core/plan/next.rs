@@ -1,5 +1,5 @@
-//! The second decision anew: who takes the place of a candidate that does not apply in time what it received, or cannot be
-//! opened to writes.
+//! Chooses a replacement for a candidate that does not apply its relay log in time, or cannot be made
+//! writable.
 
 use super::choose::{self, Sets};
 use crate::core::replicated::{
@@ -7,15 +7,15 @@ use crate::core::replicated::{
     recovery::{Decision, PassedOver, Recovery},
 };
 
-/// The decision without the present candidate, on the same sets; `why` it is passed over. The error is a sentence: nobody
-/// is left, or whoever is would give something up.
-pub fn choose(state: &State, recovery: &Recovery, sets: &Sets, why: &str) -> Result<Decision, String> {
-    let before = recovery.decision.as_ref().ok_or("nobody was chosen yet")?;
+/// Decides again from the same inputs without the current candidate, which is abandoned for the reason `why`.
+/// Fails if no candidate is left, or if the next one would give weaker guarantees.
+pub fn choose(state: &State, recovery: &Recovery, inputs: &Sets, why: &str) -> Result<Decision, String> {
+    let before = recovery.decision.as_ref().ok_or("no candidate has been chosen yet")?;
     let mut without = recovery.clone();
     without.passed_over.push(PassedOver { server: before.candidate.server.clone(), why: why.to_owned() });
-    let decision = choose::decide(state, &without, sets).map_err(|refusal| refusal.to_string())?;
+    let decision = choose::decide(state, &without, inputs).map_err(|refusal| refusal.to_string())?;
     decision.keeps(before, recovery.semi_sync.is_some())?;
-    match sets.held_off.get(&decision.candidate.server) {
+    match inputs.held_off.get(&decision.candidate.server) {
         Some(why) => Err(format!("{}: {why}", decision.candidate.address)),
         None => Ok(decision),
     }

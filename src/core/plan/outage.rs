@@ -1,5 +1,5 @@
-//! A datacenter that is lost is told once, with all that stands in it, and once more when it is back. What was told is read off the
-//! audit trail: whoever leads next does not tell it again.
+//! Datacenter outage alerts. An outage is reported once, with all affected servers, and once more when it
+//! ends. The audit log shows what has been reported, so a new leader does not repeat an alert.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,39 +8,42 @@ use crate::core::{
     structure::Member,
 };
 
-/// So many names are told; the others are counted.
+/// The maximum number of servers that an alert names. The rest are only counted.
 const NAMED: usize = 10;
+// These markers identify the alerts in the stored audit log, also those of earlier releases, and must not
+// change.
 const LOST: &str = " is lost: ";
 const BACK: &str = " is back: ";
 
-/// What stands in one, and whether it answers.
+/// The servers and nodes in one datacenter, each with whether it is reachable.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Site {
-    /// Servers by address.
+    /// Servers, by address.
     pub servers: BTreeMap<String, bool>,
-    /// Nodes.
+    /// Nodes, by ID.
     pub nodes: BTreeMap<u64, bool>,
 }
 
 impl Site {
-    /// Nothing in it answers. A single server is a server that is down.
+    /// Returns whether everything in the datacenter is unreachable. A single server that is down does not
+    /// count as an outage.
     pub fn is_lost(&self) -> bool {
         let all = self.servers.len() + self.nodes.len();
         all > 1 && !self.servers.is_empty() && !self.answers()
     }
 
-    /// Something in it answers.
+    /// Returns whether any server or node in the datacenter is reachable.
     pub fn answers(&self) -> bool {
         self.servers.values().chain(self.nodes.values()).any(|answers| *answers)
     }
 }
 
-/// Where a server stands: as it was found, else by policy.
+/// Returns the server's recorded datacenter, or else the one that policy assigns to it.
 pub fn datacenter_of(state: &State, member: &Member) -> Option<String> {
     member.datacenter.clone().or_else(|| state.datacenter_of(&member.address))
 }
 
-/// The notice that it is lost.
+/// Returns the alert text for a lost datacenter.
 pub fn lost(name: &str, site: &Site) -> String {
     let nodes: Vec<String> = site.nodes.keys().map(ToString::to_string).collect();
     let nodes = match nodes.len() {
@@ -51,7 +54,7 @@ pub fn lost(name: &str, site: &Site) -> String {
     format!("datacenter {name}{LOST}{}{nodes}", silent(site.servers.keys().cloned()))
 }
 
-/// Who does not answer.
+/// Returns a clause that lists unreachable servers.
 pub fn silent(servers: impl Iterator<Item = String>) -> String {
     let servers: Vec<String> = servers.collect();
     let named = servers[..servers.len().min(NAMED)].join(", ");
@@ -62,21 +65,21 @@ pub fn silent(servers: impl Iterator<Item = String>) -> String {
     }
 }
 
-/// The notice that it is back.
+/// Returns the alert text for a datacenter that is reachable again.
 pub fn back(name: &str, site: &Site) -> String {
-    let answer = site.servers.values().filter(|answers| **answers).count();
-    format!("datacenter {name}{BACK}{answer} of {} servers answer", site.servers.len())
+    let reachable = site.servers.values().filter(|is_up| **is_up).count();
+    format!("datacenter {name}{BACK}{reachable} of {} servers are reachable", site.servers.len())
 }
 
-/// Those that were told to be lost, and not to be back since.
+/// Returns the datacenters that were reported lost and have not been reported back since.
 pub fn told(state: &State) -> BTreeSet<String> {
     let mut lost = BTreeSet::new();
     for entry in state.audit.iter().filter(|entry| entry.kind == EventKind::Alert && entry.cluster.is_none())
     {
-        let Some(said) = entry.text.strip_prefix("datacenter ") else { continue };
-        if let Some((name, _)) = said.split_once(LOST) {
+        let Some(text) = entry.text.strip_prefix("datacenter ") else { continue };
+        if let Some((name, _)) = text.split_once(LOST) {
             lost.insert(name.to_owned());
-        } else if let Some((name, _)) = said.split_once(BACK) {
+        } else if let Some((name, _)) = text.split_once(BACK) {
             lost.remove(name);
         }
     }
@@ -96,20 +99,20 @@ mod tests {
     }
 
     #[test]
-    fn it_is_lost_when_nothing_in_it_answers() {
+    fn a_datacenter_is_lost_when_all_its_servers_and_nodes_are_unreachable() {
         assert!(site(&[("a:1", false), ("b:1", false)], &[]).is_lost());
         assert!(site(&[("a:1", false)], &[(3, false)]).is_lost());
-        assert!(!site(&[("a:1", false)], &[]).is_lost(), "a server that is down");
-        assert!(!site(&[("a:1", false), ("b:1", false)], &[(3, true)]).is_lost(), "its node lives");
+        assert!(!site(&[("a:1", false)], &[]).is_lost(), "a single server is down");
+        assert!(!site(&[("a:1", false), ("b:1", false)], &[(3, true)]).is_lost(), "its node is reachable");
     }
 
     #[test]
-    fn what_was_told_is_known_until_it_is_back() {
+    fn a_reported_outage_is_remembered_until_it_ends() {
         let gone = site(&[("a:1", false), ("b:1", false)], &[(3, false)]);
         let text = lost("dc2", &gone);
         assert_eq!(text, "datacenter dc2 is lost: a:1, b:1 do not answer, nor does node 3");
         let mut state = State::default();
-        let mut tell = |text: String| {
+        let mut report = |text: String| {
             state.audit.push_back(AuditEntry {
                 index: 1,
                 part: 0,
@@ -124,7 +127,7 @@ mod tests {
             });
             told(&state)
         };
-        assert_eq!(tell(text), BTreeSet::from(["dc2".to_owned()]));
-        assert!(tell(back("dc2", &site(&[("a:1", true), ("b:1", false)], &[]))).is_empty());
+        assert_eq!(report(text), BTreeSet::from(["dc2".to_owned()]));
+        assert!(report(back("dc2", &site(&[("a:1", true), ("b:1", false)], &[]))).is_empty());
     }
 }

@@ -1,5 +1,6 @@
-//! Whether the primary was changed by hand, outside Quorate: the record then follows what all members show alike. Any
-//! doubt is said and changes nothing; a primary that does not answer is a matter of recovery, not of this.
+//! Detects that the primary was changed manually, outside Quorate. The record follows the change if all
+//! reachable members agree. An ambiguous state is reported and changes nothing. An unreachable primary is
+//! left to a recovery.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,44 +12,47 @@ use crate::{
     },
 };
 
-/// What the members show.
+/// How the observed primary compares with the recorded one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outside {
-    /// Nothing that differs from the record.
+    /// The observations show no change of the primary.
     Same,
-    /// Something does, and not all agree on what.
+    /// The observations differ from the record, but do not agree on a new primary.
     Unclear {
-        /// In a sentence.
+        /// A human-readable description.
         why: String,
     },
-    /// Another member is the primary, by the word of all that answer.
+    /// All reachable members show that another member is the primary.
     Moved {
-        /// The new one.
+        /// The new primary.
         primary: ServerId,
-        /// In a sentence.
+        /// A human-readable description.
         why: String,
     },
 }
 
-/// Judges from `facts` of those who answer now; a member that does not answer has no say, but for the recorded primary.
+/// Compares the record with the facts of the reachable members. Unreachable members are ignored, except that
+/// nothing is concluded if the recorded primary is one of them.
 pub fn changed_by_others(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<ServerFacts>>) -> Outside {
     let Some(old) = cluster.primary_member() else { return Outside::Same };
     let Some(old_facts) = facts.get(&old.server) else { return Outside::Same };
-    // Members of a group that elects by itself take writes beside each other, or stand ready to.
+    // Members of a replication group (Group Replication, Galera) may be writable at the same time, so they
+    // are ignored.
     let others = || {
-        let answer = |m: &&Member| {
-            m.server != old.server && facts.get(&m.server).is_some_and(|said| said.alliance.is_none())
+        let is_reachable = |m: &&Member| {
+            m.server != old.server && facts.get(&m.server).is_some_and(|probed| probed.alliance.is_none())
         };
-        cluster.members.values().filter(answer)
+        cluster.members.values().filter(is_reachable)
     };
     let roots: Vec<&Member> = others().filter(|m| takes_writes_alone(&facts[&m.server])).collect();
     let followed = |root: &Member| cluster.members.values().any(|m| follows(cluster, facts, m, root));
     if takes_writes_alone(old_facts) {
-        // As recorded. A replica that somebody detached is no rival, until others follow it.
+        // The recorded primary is intact. A detached replica counts as a second primary only once it has
+        // replicas.
         let rival = roots.iter().find(|root| followed(root));
         return rival.map_or(Outside::Same, |rival| {
             unclear(format!(
-                "{} takes writes and replicas follow it, while {} takes writes too",
+                "{} is writable and has replicas, while {} is writable too",
                 rival.address, old.address
             ))
         });
@@ -58,20 +62,23 @@ pub fn changed_by_others(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<Serve
         [new] => new,
         _ => {
             let names: Vec<String> = roots.iter().map(|m| m.address.to_string()).collect();
-            return unclear(format!("{} take writes and replicate from nobody", names.join(" and ")));
+            return unclear(format!("{} are writable and have no source", names.join(" and ")));
         }
     };
     if new.state != MemberState::Normal {
-        return unclear(format!("{} takes writes, and was set aside: confirm it first", new.address));
+        return unclear(format!("{} is writable but out of service; confirm it first", new.address));
     }
     let old_follows = follows(cluster, facts, old, new);
     if !old_follows && !old_facts.channels.is_empty() {
-        return unclear(format!("{} takes writes, and {} does not follow it", new.address, old.address));
+        return unclear(format!(
+            "{} is writable, and {} does not replicate from it",
+            new.address, old.address
+        ));
     }
     let in_service = |m: &&Member| m.server != new.server && m.state == MemberState::Normal;
     if let Some(stray) = others().filter(in_service).find(|m| !follows(cluster, facts, m, new)) {
         return unclear(format!(
-            "{} takes writes, and {} is not seen replicating from it",
+            "{} is writable, and {} is not seen replicating from it",
             new.address, stray.address
         ));
     }
@@ -79,17 +86,18 @@ pub fn changed_by_others(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<Serve
         true => Outside::Moved {
             primary: new.server.clone(),
             why: format!(
-                "changed outside Quorate: {} takes writes and all that answer replicate from it; {} {}",
+                "changed outside Quorate: {} is writable and all reachable replicas replicate from \
+                 it; {} {}",
                 new.address,
                 old.address,
                 match (old_follows, old_facts.writable()) {
                     (true, true) => "does too, and IS NOT READ-ONLY",
                     (true, false) => "does too",
-                    (false, _) => "is read-only and replicates from nobody",
+                    (false, _) => "is read-only and has no source",
                 }
             ),
         },
-        false => unclear(format!("{} takes writes, and nobody replicates from it", new.address)),
+        false => unclear(format!("{} is writable, but has no replicas", new.address)),
     }
 }
 
@@ -101,7 +109,8 @@ fn takes_writes_alone(facts: &ServerFacts) -> bool {
     facts.channels.is_empty() && facts.writable()
 }
 
-/// Whether a member replicates from `root`, through others or not; each on the way answers and is connected.
+/// Returns whether a member replicates from `root`, directly or through other members that are all reachable
+/// and connected.
 fn follows(
     cluster: &Cluster,
     facts: &BTreeMap<ServerId, Arc<ServerFacts>>,
@@ -110,8 +119,8 @@ fn follows(
 ) -> bool {
     let mut at = member;
     for _ in 0..cluster.members.len() {
-        // What it receives from elsewhere is no matter of this cluster.
-        let channels = facts.get(&at.server).into_iter().flat_map(|said| &said.channels);
+        // Channels from outside the cluster are ignored.
+        let channels = facts.get(&at.server).into_iter().flat_map(|probed| &probed.channels);
         let ours: Vec<_> = channels.filter_map(|c| Some((c.receiver, cluster.source_of(c)?))).collect();
         let [(Receiver::Running, source)] = ours[..] else { return false };
         if source.server == root.server {

@@ -1,5 +1,6 @@
-//! Who is not where the record has him: a server that takes clients' writes beside the primary, and a replica that a change
-//! of the primary left behind. Each gets a standing order, which brings it to its place.
+//! Finds servers that are not in their recorded role: a server that is writable in addition to the primary,
+//! and a replica that a change of the primary left behind. Each gets a standing order (a pending fence and
+//! rejoin task) that corrects this.
 
 use crate::{
     core::{
@@ -13,44 +14,46 @@ use crate::{
     },
 };
 
-/// A server that replicates from nobody may be a primary that a person is making: it is closed only where it has taken writes
-/// beside the recorded one for this long, milliseconds.
+/// How long a server without a source must have been writable alongside the primary before it is made
+/// read-only, in milliseconds. Until then an operator may be in the middle of promoting it.
 pub const DETACHED_FOR_MS: u64 = 2_000;
 
-/// A server that takes writes and is not the primary.
+/// A server that is writable and is not the primary.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Beside {
-    /// Whose.
     pub cluster: ClusterId,
-    /// Primary epoch.
+    /// The primary epoch in which the server was found.
     pub epoch: u64,
-    /// Who takes the writes that count.
+    /// The recorded primary.
     pub primary: Target,
-    /// It replicates from nobody, as far as its own word goes.
+    /// Whether the server reports no running receiver.
     pub detached: bool,
 }
 
-/// Whether a standing order is to close this server, which says that it takes writes: `None` where it is the primary or
-/// nobody knows who that is, and where policy only tells. Downtime and maintenance change nothing: people announce by them that they
-/// reboot a server, whose file may not say read-only.
+/// Returns whether the server is writable and should be made read-only. Returns `None` if it is the primary,
+/// the primary is unknown, or policy only reports writable replicas. Downtime and maintenance make no
+/// exception: operators use them to announce a reboot, after which a server's configuration may leave it
+/// writable.
 pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<Beside> {
     let cluster = state.cluster_of(server).filter(|cluster| cluster.slot.is_none())?;
     let primary = cluster.primary_member().filter(|primary| primary.server != *server)?;
-    // One that another had stood in for, and that is itself again, waits for a person's word, and takes writes meanwhile.
-    let is_ours = |state: &MemberState| matches!(state, MemberState::Normal | MemberState::Changed { .. });
-    let member = cluster.members.get(server).filter(|member| is_ours(&member.state))?;
+    // A server that is back at its address after another one ran there stays `Changed` until an operator
+    // confirms it, and could take writes meanwhile.
+    let is_managed = |state: &MemberState| matches!(state, MemberState::Normal | MemberState::Changed { .. });
+    let member = cluster.members.get(server).filter(|member| is_managed(&member.state))?;
     let detached = facts.channels.iter().all(|channel| channel.receiver == Receiver::Stopped);
-    // One that is out of service stays where it is in a change of the primary, and is not named as left behind.
-    let by_a_person =
+    // A replica that is out of service is not repointed in a change of the primary, and is not listed as left
+    // behind.
+    let was_placed_by_operator =
         |replica: &Member| replica.state == MemberState::Normal && !were_left(state, server, &replica.server);
-    let left_to_people = state.policy_of(&cluster.id).on_writable_replica == OnWritableReplica::Tell
-        // A member of Group Replication or Galera takes writes beside others by its own rules.
+    let is_exempt = state.policy_of(&cluster.id).on_writable_replica == OnWritableReplica::Tell
+        // Group Replication and Galera decide themselves which members are writable.
         || facts.alliance.is_some()
-        // Whom others follow and who follows nobody was made a primary by a person: two of them are told, and left. Nobody has
-        // made one of a server whose identity is in doubt.
-        || detached && member.state == MemberState::Normal && cluster.replicas_of(server).any(by_a_person);
-    let ours = facts.writable() && member.identity.matches(&facts.identity) && !left_to_people;
-    (ours && state.order_of(server).is_none()).then(|| Beside {
+        // A server that has replicas and no source was promoted by an operator, so the two primaries are only
+        // reported. That is not assumed of a server whose identity is in doubt.
+        || detached && member.state == MemberState::Normal && cluster.replicas_of(server).any(was_placed_by_operator);
+    let needs_fence = facts.writable() && member.identity.matches(&facts.identity) && !is_exempt;
+    (needs_fence && state.order_of(server).is_none()).then(|| Beside {
         cluster: cluster.id.clone(),
         epoch: cluster.epoch,
         primary: primary.target(),
@@ -58,7 +61,8 @@ pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<B
     })
 }
 
-/// Whether a switchover left its `old` primary behind, and this replica below it: that is no person's doing.
+/// Returns whether a switchover left behind both its `old` primary and this replica of it, so that no
+/// operator arranged them this way.
 fn were_left(state: &State, old: &ServerId, replica: &ServerId) -> bool {
     let last = state.recoveries.values().rev().find(|recovery| recovery.old_primary.server == *old);
     last.is_some_and(|last| {
@@ -66,7 +70,7 @@ fn were_left(state: &State, old: &ServerId, replica: &ServerId) -> bool {
     })
 }
 
-/// Whether an operation behind that entry of the log put a server where it is.
+/// Returns whether an operation moved or detached the server at or after log index `since`.
 fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
     let done = state.operations.range(since..).filter(|(_, operation)| operation.course == Course::Done);
     let mut jobs = done.flat_map(|(_, operation)| operation.stages.iter().flatten());
@@ -74,8 +78,9 @@ fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
 }
 
 impl Beside {
-    /// The order against it, where the primary, read *after* it, takes writes too: whoever changes roles by hand closes the
-    /// old primary before he opens the new one.
+    /// Returns the order that fences the server, if the primary is writable too. The primary must have been
+    /// read *after* the server: an operator who changes roles manually makes the old primary read-only before
+    /// making the new one writable.
     pub fn order(&self, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
         let both = primary.writable() && self.primary.identity.matches(&primary.identity);
         both.then(|| Change::IssueOrder {
@@ -84,14 +89,16 @@ impl Beside {
             server: server.clone(),
             cause: Cause::Writable,
             why: format!(
-                "it takes clients' writes, and {} is the primary: it is closed and compared",
+                "it is writable although {} is the primary; it will be made read-only and compared \
+                 with the primary",
                 self.primary.address
             ),
         })
     }
 }
 
-/// Orders for those replicas that the last change of the primary left behind, and that still follow the old one by the record.
+/// Returns rejoin orders for the replicas that the last change of the primary left behind, and whose recorded
+/// source is still the old primary.
 pub fn left_behind(state: &State) -> Vec<Change> {
     let of_last = |cluster: &Cluster, epoch: u64| cluster.slot.is_none() && epoch + 1 == cluster.epoch;
     let mut orders = Vec::new();
@@ -115,7 +122,7 @@ pub fn left_behind(state: &State) -> Vec<Change> {
                     server: server.clone(),
                     cause: Cause::LeftBehind,
                     why: format!(
-                        "left behind ({why}): it is pointed at the primary as soon as that can be done"
+                        "left behind ({why}); it will be repointed to the primary as soon as possible"
                     ),
                 });
             }
@@ -136,13 +143,13 @@ mod tests {
         model::{policy::Policy, server::Flavor},
     };
 
-    /// Cluster `c` of three under the best of conditions; server 1 is its primary.
+    /// Returns a healthy cluster `c` of three servers whose primary is server 1.
     fn state() -> State {
         let cluster = samples::cluster(Flavor::MySql, 3);
         State { clusters: [(cluster.id.clone(), cluster)].into(), feature_level: 2, ..State::default() }
     }
 
-    /// Server 3 as it comes back from a reboot: it replicates, and takes writes.
+    /// Returns the facts of server 3 after a reboot: replicating, but writable.
     fn rebooted() -> ServerFacts {
         let facts = samples::facts(Flavor::MySql, 3);
         ServerFacts { read_only: false, super_read_only: Some(false), ..facts }
@@ -155,9 +162,9 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_writes_beside_the_primary_is_closed_by_an_order() {
+    fn a_writable_replica_gets_a_fence_order() {
         let mut state = state();
-        let found = beside(&state, &samples::id(3), &rebooted()).expect("it is to be closed");
+        let found = beside(&state, &samples::id(3), &rebooted()).expect("a writable replica is found");
         assert!(!found.detached);
         let primary = samples::facts(Flavor::MySql, 1);
         let order = found.order(&samples::id(3), &primary).expect("both take writes");
@@ -167,9 +174,9 @@ mod tests {
             (issued.cause, issued.stage.clone()),
             (Cause::Writable, crate::core::structure::orders::OrderStage::Waiting)
         );
-        assert_eq!(beside(&state, &samples::id(3), &rebooted()), None, "it is under way");
-        assert!(matches!(apply(&mut state, 10, order), Outcome::Done { id: 9, .. }), "one a server");
-        // The old primary was closed first: a person is changing roles.
+        assert_eq!(beside(&state, &samples::id(3), &rebooted()), None, "an order already exists");
+        assert!(matches!(apply(&mut state, 10, order), Outcome::Done { id: 9, .. }), "one order per server");
+        // The old primary was made read-only first, so an operator is changing roles.
         let closed = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
         assert_eq!(found.order(&samples::id(3), &closed), None);
     }
@@ -187,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_left_as_he_is_is_left_for_a_reason() {
+    fn only_the_listed_exceptions_prevent_a_fence() {
         let pause = || Pause { by: "anna".into(), why: "reboot".into(), until_ms: u64::MAX };
         let id = samples::id(3);
         type Case = (&'static str, fn(&mut State, &mut ServerFacts));
@@ -196,7 +203,7 @@ mod tests {
             ("the primary", |state, _| cluster(state).primary = Some(samples::id(3))),
             ("no known primary", |state, _| cluster(state).primary = None),
             ("a recovery runs", |state, _| cluster(state).slot = Some(7)),
-            ("policy tells", |state, _| state.policy.on_writable_replica = OnWritableReplica::Tell),
+            ("policy only reports", |state, _| state.policy.on_writable_replica = OnWritableReplica::Tell),
         ];
         for (name, change) in cases {
             let (mut state, mut facts) = (state(), rebooted());
@@ -206,15 +213,15 @@ mod tests {
         let mut rebooting = state();
         rebooting.downtimes.insert(id.clone(), pause());
         rebooting.maintenance.insert(ClusterId("c".into()), pause());
-        assert!(beside(&rebooting, &id, &rebooted()).is_some(), "people announce a reboot by these");
-        // Another had answered at its address; it is itself again, and not confirmed yet.
+        assert!(beside(&rebooting, &id, &rebooted()).is_some(), "downtime and maintenance make no exception");
+        // Another server had run at its address. The original is back, but not confirmed yet.
         let mut changed = state();
         let what = "bound to a, now b".to_owned();
         cluster(&mut changed).members.get_mut(&id).unwrap().state = MemberState::Changed { what };
-        let found = beside(&changed, &id, &rebooted()).expect("it takes writes all the same");
+        let found = beside(&changed, &id, &rebooted()).expect("an unconfirmed server is fenced too");
         let order = found.order(&id, &samples::facts(Flavor::MySql, 1)).expect("both take writes");
         assert!(matches!(apply(&mut changed, 9, order), Outcome::Done { id: 9, .. }));
-        // Detached, and followed by another: somebody made it a primary.
+        // A detached server that has a replica was promoted by an operator.
         let (mut state, mut facts) = (state(), rebooted());
         facts.channels.clear();
         assert!(beside(&state, &id, &facts).expect("a replica that was detached").detached);
@@ -263,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_primary_that_was_left_behind_with_its_replica_is_closed() {
+    fn an_old_primary_that_was_left_behind_with_its_replica_is_fenced() {
         let (mut state, facts) = (replaced(), samples::facts(Flavor::MySql, 1));
         cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = None;
         assert_eq!(beside(&state, &samples::id(1), &facts), None);
@@ -272,11 +279,11 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_taken_from_where_a_person_put_him() {
+    fn a_replica_is_not_repointed_after_a_manual_move_or_against_policy() {
         let mut state = replaced();
         cluster(&mut state).members.get_mut(&samples::id(3)).unwrap().source = Some(samples::id(2));
-        assert_eq!(left_behind(&state), [], "it follows somebody else by now");
+        assert_eq!(left_behind(&state), [], "it has another source by now");
         let state = State { policy: Policy { rejoin: false, ..Policy::default() }, ..replaced() };
-        assert_eq!(left_behind(&state), [], "policy leaves it to people");
+        assert_eq!(left_behind(&state), [], "policy leaves it to operators");
     }
 }

@@ -1,5 +1,6 @@
-//! What would happen, from what is seen now: the same decision as in earnest, over observed facts, and its steps in
-//! words. It changes nothing and promises nothing: in earnest the sets are read after revocation.
+//! Dry runs of a failover or switchover: the same decision as in a real one, made from the current
+//! observations, and the steps that would follow. The real decision may differ, because it reads the replicas
+//! after their receivers have stopped.
 
 use super::choose::{self, Sets};
 use crate::{
@@ -16,25 +17,29 @@ use crate::{
     model::server::ServerId,
 };
 
-/// What is wished for.
+/// The failover or switchover to preview.
 #[derive(Debug, Clone)]
 pub struct Previewed {
-    /// What kind.
     pub kind: Kind,
-    /// Wished candidate.
+    /// The requested candidate.
     pub to: Option<ServerId>,
-    /// Rules waived by name.
+    /// The safety checks that the operator waives.
     pub waived: Vec<Waiver>,
-    /// Whether writers may be killed.
+    /// Whether client sessions that block the fence may be killed.
     pub kill_writers: bool,
-    /// Whose receivers would be stopped.
+    /// The replicas that would be read, and whose receivers a failover would stop.
     pub revoked: Vec<Revoked>,
-    /// Semi-sync in force.
+    /// The required number of acknowledgements and the ackers, if semi-sync protects the cluster.
     pub semi_sync: Option<(u32, Vec<ServerId>)>,
 }
 
-/// The decision as it would be taken on `sets`.
-pub fn decide(state: &State, cluster: &Cluster, wish: &Previewed, sets: &Sets) -> Result<Decision, Refusal> {
+/// Returns the decision that would be made from these inputs.
+pub fn decide(
+    state: &State,
+    cluster: &Cluster,
+    request: &Previewed,
+    inputs: &Sets,
+) -> Result<Decision, Refusal> {
     let primary = cluster.primary_member().ok_or_else(|| Refusal::Unknown {
         what: "primary of cluster".into(),
         name: cluster.name().into(),
@@ -43,18 +48,18 @@ pub fn decide(state: &State, cluster: &Cluster, wish: &Previewed, sets: &Sets) -
     let recovery = Recovery {
         id: 0,
         cluster: cluster.id.clone(),
-        kind: wish.kind,
+        kind: request.kind,
         class: Class::Primary,
         code: None,
         epoch: cluster.epoch,
         old_primary: primary.target(),
         requested_by: None,
-        waived: wish.waived.clone(),
-        to: wish.to.clone(),
-        kill_writers: wish.kill_writers,
+        waived: request.waived.clone(),
+        to: request.to.clone(),
+        kill_writers: request.kill_writers,
         evidence: vec![],
-        revoked: wish.revoked.clone(),
-        semi_sync: wish.semi_sync.clone(),
+        revoked: request.revoked.clone(),
+        semi_sync: request.semi_sync.clone(),
         owner: (0, 0),
         side_effects: false,
         phase: Phase::Started,
@@ -73,14 +78,14 @@ pub fn decide(state: &State, cluster: &Cluster, wish: &Previewed, sets: &Sets) -
         passed_over: vec![],
         voters: vec![],
     };
-    choose::decide(state, &recovery, sets)
+    choose::decide(state, &recovery, inputs)
 }
 
-/// The stages that would follow, in order; the steps of one stage run side by side.
+/// Returns the named stages that would follow the decision, in order. The steps of one stage run in parallel.
 pub fn stages(
     state: &State,
     cluster: &Cluster,
-    wish: &Previewed,
+    request: &Previewed,
     decision: &Decision,
 ) -> Vec<(String, Vec<Step>)> {
     let Some(old) = cluster.primary_member().map(|m| m.target()) else { return Vec::new() };
@@ -88,18 +93,17 @@ pub fn stages(
     let candidate = &decision.candidate;
     let policy = state.policy_of(&cluster.id);
     let mut stages = Vec::new();
-    if wish.kind == Kind::Switchover {
+    if request.kind == Kind::Switchover {
         let lock_wait_s = policy.switchover_pause_ms.div_ceil(1_000).max(1);
         let mut steps = vec![step(&old, Action::MakeReadOnly { lock_wait_s })];
-        steps.extend(wish.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)));
+        steps.extend(request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)));
         stages.push(("fence".into(), steps));
-        if wish.kill_writers {
-            stages
-                .push(("only where its clients hold it open".into(), vec![step(&old, Action::KillWriters)]));
+        if request.kill_writers {
+            stages.push(("only if clients block the fence".into(), vec![step(&old, Action::KillWriters)]));
         }
     } else {
         let mut steps = vec![step(&old, Action::Fence)];
-        steps.extend(wish.revoked.iter().map(|r| {
+        steps.extend(request.revoked.iter().map(|r| {
             let source = cluster.members.get(&r.target.server).and_then(|m| cluster.between(&old.server, m));
             match source.is_some_and(Member::is_binlog_server) {
                 true => step(&r.target, Action::ReadFacts),
@@ -165,10 +169,11 @@ pub fn stages(
     }
     let acker = decision.semi_sync_acks.map(|_| true);
     let steps = |sibling: &Revoked| {
-        // A source that would wait for acknowledgements as a replica applies nothing.
-        let closes = wish.semi_sync.is_some() && sibling.target.server == old.server;
-        let close = closes.then(|| step(&sibling.target, Action::DisableSemiSyncSource));
-        close.into_iter().chain(follow(acker, sibling)).collect::<Vec<_>>()
+        // If the old primary kept the source side of semi-sync on, its applier would hang waiting for
+        // acknowledgements.
+        let needs_disable = request.semi_sync.is_some() && sibling.target.server == old.server;
+        let disable = needs_disable.then(|| step(&sibling.target, Action::DisableSemiSyncSource));
+        disable.into_iter().chain(follow(acker, sibling)).collect::<Vec<_>>()
     };
     let following = decision.siblings.iter().filter(|s| !decision.special.ahead.contains(&s.target.server));
     let repoint: Vec<Step> = following.flat_map(steps).collect();

@@ -1,6 +1,8 @@
-//! What becomes of a server that a standing order is about: rejoined when the cluster holds everything it holds, else
-//! quarantined with the exact errant set; and quarantined as well when it lost transactions of its own, which no source sends
-//! it, or needs some that the primary has purged.
+//! Decides whether a fenced server rejoins the cluster or is quarantined.
+//!
+//! It rejoins if the primary has all its transactions. It is quarantined if it has errant transactions, if it
+//! has lost transactions of its own (which a source never sends back), or if it needs some that the primary
+//! has purged.
 
 use super::applied::{has_delayed_relay_log, is_applied};
 use crate::{
@@ -19,41 +21,42 @@ use crate::{
     },
 };
 
-/// The verdict on a returned primary.
+/// The result of comparing a returned server with the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Return {
-    /// Everything it holds is in the cluster.
+    /// The primary has all the server's transactions, so the server can rejoin.
     Contained {
-        /// MariaDB: the binlog position it must continue from.
+        /// On MariaDB, the GTID position from which the server must continue.
         gtid_slave_pos: Option<String>,
     },
-    /// It holds what the cluster lacks.
+    /// The server has transactions that the primary lacks.
     Errant {
-        /// What exactly.
         errant: GtidSet,
-        /// What is known about it.
+        /// Where they came from, and whether clients may have seen them commit.
         why: String,
     },
-    /// It lacks what it wrote itself, and the cluster has.
+    /// The server lacks transactions that it wrote itself and that the primary has.
     Lost {
-        /// What is lost on it, in words.
+        /// The reason for the quarantine, worded to follow the server's name.
         why: String,
     },
-    /// The primary cannot give it what it needs next.
+    /// The primary has purged transactions that the server needs.
     Purged {
-        /// What that is, and what to do, in words.
+        /// The reason for the quarantine, worded to follow the server's name.
         why: String,
     },
 }
 
-/// What a server that lacks purged transactions needs.
-const BUILD_ANEW: &str = "build it anew from a backup or a clone of the primary, then `quorate confirm` it";
-/// A source's fatal error: it has purged what the replica asks for, or does not know where it stands. MySQL 8 and later
-/// show it under a number of their own.
+/// The advice for a server that the primary cannot bring up to date.
+const BUILD_ANEW: &str =
+    "rebuild it from a backup or a clone of the primary, then run `quorate confirm` on it";
+/// The error numbers for a fatal error from the source: it has purged what the replica requests, or does not
+/// know the replica's position. MySQL 8 and later report 13114 instead of 1236.
 pub const SOURCE_REFUSES: [u32; 2] = [1236, 13_114];
 
-/// Compares the returned server with the present primary. `returned` was read while it was read-only. `left_behind`: the
-/// recovery left a replica as it was, which may have followed the returned server again, or may not be known to have done so.
+/// Compares the returned server, which was read while it was read-only, with the current primary.
+/// `left_behind` says that the recovery failed to repoint a replica, which may therefore have replicated from
+/// the returned server again.
 pub fn compare(
     order: &StandingOrder,
     left_behind: bool,
@@ -62,8 +65,9 @@ pub fn compare(
 ) -> Return {
     let mut errant = errant(returned, primary);
     if order.cause == Cause::LeftBehind && !returned.channels.is_empty() {
-        // A replica's own `FLUSH` or `ANALYZE`: it was re-pointed with them before, too. What the old primary of a switchover wrote since
-        // are clients' writes.
+        // A replica's own transactions come from `FLUSH` or `ANALYZE`, and would not have prevented the
+        // normal repointing either. On a switchover's old primary, which has no channel, they are client
+        // writes.
         errant = errant.subtract(&errant.written_by(&returned.identity));
     }
     let lost = returned.executed.lost_of_its_own(&returned.identity, &primary.executed);
@@ -81,41 +85,50 @@ pub fn compare(
     Return::Errant { errant, why: known(order, left_behind, returned).into() }
 }
 
-/// Whether a recovery could not point some replica away from its `old` primary, if only at first.
+/// Returns whether a recovery failed, even temporarily, to repoint some replica away from the `old` primary.
 pub fn missed_a_replica(recovery: &Recovery, old: &Target) -> bool {
     let mut pointed = recovery.steps.iter().filter(|step| step.step == "point");
     recovery.left_behind.iter().any(|(server, _)| *server != old.server)
         || pointed.any(|step| !step.outcome.starts_with("done"))
 }
 
-/// What the primary has purged and this server never had. One that follows it already asks for nothing of that.
+/// Returns the reason for a quarantine if the server needs transactions that the primary has purged. This
+/// does not apply to a writable replica, which keeps its source.
 fn purged(order: &StandingOrder, returned: &ServerFacts, primary: &ServerFacts) -> Option<String> {
     let gone = primary.has_purged_for(&returned.in_hand())?;
     let is_needed = order.cause != Cause::Writable;
-    is_needed.then(|| format!("needs {gone}, which the primary has purged from its binlogs: {BUILD_ANEW}"))
+    is_needed.then(|| {
+        format!(
+            "cannot rejoin, but no data was lost: it needs {gone}, which the primary has purged from its \
+         binlogs; {BUILD_ANEW}"
+        )
+    })
 }
 
-/// Why the primary will never serve this server, which was pointed at it: to try again changes nothing.
+/// Returns the reason for a quarantine if the primary has rejected the repointed server with an error that no
+/// retry can fix.
 pub fn refused_for_good(pointed: &ServerFacts) -> Option<String> {
     let errors = pointed.channels.iter().filter_map(|channel| channel.receiver_error.as_ref());
     let (code, text) = errors.into_iter().find(|(code, _)| SOURCE_REFUSES.contains(code))?;
     Some(format!(
-        "is refused by the primary, which cannot send what it needs next (error {code}: {text}): {BUILD_ANEW}"
+        "cannot rejoin, but no data was lost: the primary cannot send the transactions that it needs \
+         (error {code}: {text}); {BUILD_ANEW}"
     ))
 }
 
-/// What a replica that was left behind must do before it is pointed elsewhere, in a sentence. MariaDB deletes what is received
-/// and not applied when its source is changed. A delayed replica is not waited for: it receives that again.
+/// Returns why a replica that was left behind cannot be repointed yet. MariaDB deletes the unapplied relay
+/// log when the source changes. A delayed replica is not waited for; it fetches those transactions again.
 pub fn not_yet(order: &StandingOrder, returned: &ServerFacts) -> Option<String> {
     let [channel] = &returned.channels[..] else { return None };
     let keeps = returned.identity.flavor == Flavor::MySql && channel.by_gtid
         || has_delayed_relay_log(returned, channel);
     let waits = order.cause == Cause::LeftBehind && !keeps && !is_applied(returned, channel);
-    waits.then(|| "it has not applied all that it received".to_owned())
+    waits.then(|| "it has not applied its whole relay log yet".to_owned())
 }
 
-/// The channel by which a returned server receives, or may receive, from another than the present primary: an old primary that
-/// comes back as well would send it more behind the comparison. A candidate that was never detached has one.
+/// Returns the channel on which a returned server receives, or may receive, from a source other than the
+/// current primary. If an old primary came back too, it could send the server more transactions after the
+/// comparison. A candidate that was never detached has such a channel.
 pub fn follows_another<'a>(returned: &'a ServerFacts, primary: &Target) -> Option<&'a Channel> {
     let [channel] = &returned.channels[..] else { return None };
     let receives = channel.receiver != Receiver::Stopped;
@@ -127,14 +140,15 @@ fn of_its_own(returned: &ServerFacts, lost: &GtidSet) -> String {
     whole.merge(lost);
     let number = returned.executed.lacks(&whole);
     format!(
-        "lost {number} of its own transactions, which the primary has: {lost}. No source sends a server what it wrote itself, so \
-         it would lack them for good, with both threads running: build it anew"
+        "lost {number} of its own transactions, which the primary has: {lost}, so the cluster has \
+         lost no data. A source never sends a server its own transactions, so replication would run \
+         without ever restoring them; rebuild this server"
     )
 }
 
-/// What only the returned server holds. Received counts, too: where it began to follow a primary that was replaced since, what
-/// that one sent is applied before its source is changed. What the present primary has sent it, and not committed yet, is
-/// that one's own.
+/// Returns the transactions that only the returned server has. Received ones count too, because the relay log
+/// from an earlier primary is applied before the source is changed. Those received from the current primary
+/// do not, since it may not have committed them yet.
 fn errant(returned: &ServerFacts, primary: &ServerFacts) -> GtidSet {
     let mut errant = returned.executed.subtract(&primary.executed);
     let received = returned.in_hand().subtract(&primary.executed);
@@ -142,33 +156,39 @@ fn errant(returned: &ServerFacts, primary: &ServerFacts) -> GtidSet {
     errant
 }
 
-/// What is known of the tail. A server that was started anew takes writes by its configuration until it is fenced: where
-/// that leaves semi-sync off, its clients may have been told so.
+/// Says whether clients may have seen the errant transactions commit, and where they came from. A restarted
+/// server takes writes according to its configuration until it is fenced; if that leaves semi-sync off, such
+/// writes were acknowledged to clients.
 fn known(order: &StandingOrder, left_behind: bool, returned: &ServerFacts) -> &'static str {
     match order.cause {
         Cause::Replaced => {}
         Cause::Writable => {
-            return "written on it and not received: by clients that it let write beside the primary, or by a tool that runs \
-                    FLUSH, ANALYZE or OPTIMIZE there";
+            return "client writes may be lost: they were written directly on this replica, by clients \
+                 while it was writable or by a tool that runs FLUSH, ANALYZE or OPTIMIZE";
         }
         Cause::LeftBehind if returned.channels.is_empty() => {
-            return "written on it after a switchover that it missed the end of";
+            return "client writes may be lost: they were written on this old primary after the switchover";
         }
-        Cause::LeftBehind => return "received from the old primary, and by nobody that was promoted",
+        Cause::LeftBehind => {
+            return "client writes may be lost: it received them from the old primary, and the new primary did not";
+        }
     }
     match (order.semi_sync, returned.semi_sync.source_enabled) {
         (true, _) if left_behind => {
-            "received by nobody that was promoted; a replica may have been left behind when it was replaced: where that one \
-             followed it again, it may have been acknowledged"
+            "client writes may be lost: they may have been acknowledged by a replica that the \
+             failover could not repoint"
         }
         (true, Some(true)) => {
-            "written after the last acknowledgement it could get: never acknowledged to a client under semi-sync"
+            "no confirmed write was lost: they were never acknowledged to a client under semi-sync"
         }
         (true, _) => {
-            "received by nobody that was promoted, so never acknowledged to a client while semi-sync held; semi-sync is \
-             off on it now: if it was started again since, what it took before its fence may have been acknowledged"
+            "client writes may be lost: semi-sync is now off on this server, so if it restarted, \
+             writes that it took before it was fenced may have been acknowledged"
         }
-        (false, _) => "written before or after it was replaced, and received by nobody that was promoted",
+        (false, _) => {
+            "client writes may be lost: without semi-sync, clients may have seen them commit before \
+             or after the failover"
+        }
     }
 }
 
@@ -195,12 +215,14 @@ mod tests {
         }
     }
 
-    /// Why a tail is errant, of a server that returns with semi-sync so.
+    /// Returns the explanation for errant transactions on a returned primary whose semi-sync source side is
+    /// `now`.
     fn why(semi_sync: bool, now: Option<bool>) -> String {
         why_beside(false, semi_sync, now)
     }
 
-    /// The same, where the recovery may have left a replica behind.
+    /// Returns the explanation for errant transactions, with `left_behind` saying whether the recovery missed
+    /// a replica.
     fn why_beside(left_behind: bool, semi_sync: bool, now: Option<bool>) -> String {
         let primary = samples::facts(Flavor::MySql, 2);
         let mut returned = samples::facts(Flavor::MySql, 1);
@@ -213,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn only_where_semi_sync_still_holds_is_a_tail_called_never_acknowledged() {
+    fn errant_writes_are_called_unacknowledged_only_if_semi_sync_is_still_on() {
         assert!(why(true, Some(true)).contains("never acknowledged to a client under semi-sync"));
         for off in [Some(false), None] {
             assert!(why(true, off).contains("may have been acknowledged"), "{off:?}");
@@ -221,8 +243,9 @@ mod tests {
         assert!(!why(false, Some(false)).contains("never"));
     }
 
-    /// Found by the simulation (seed 2157318): one that was left behind was started anew, followed the frozen old primary, and
-    /// acknowledged a row when that one thawed; the record said that nothing had been.
+    /// Regression test for simulation seed 2157318. A replica that was left behind restarted, reconnected to
+    /// the frozen old primary, and acknowledged a row when that resumed. The record claimed that nothing had
+    /// been acknowledged.
     #[test]
     fn a_replica_that_was_pointed_at_the_second_attempt_was_missed() {
         let mut recovery = samples::recovery(Flavor::MySql);
@@ -241,14 +264,15 @@ mod tests {
     }
 
     #[test]
-    fn beside_a_replica_that_was_left_behind_no_tail_is_called_never_acknowledged() {
+    fn errant_writes_may_be_acknowledged_if_a_replica_was_left_behind() {
         for now in [Some(true), Some(false), None] {
             let why = why_beside(true, true, now);
             assert!(!why.contains("never") && why.contains("may have been acknowledged"), "{why}");
         }
     }
 
-    /// What becomes of server 1, which has received that from server 2 and not applied it; server 3 is the primary now.
+    /// Compares server 1, which has received `text` from server 2 and not applied it, with the current
+    /// primary, server 3.
     fn received(text: &str) -> Return {
         let primary = samples::facts(Flavor::MySql, 3);
         let mut returned = samples::facts(Flavor::MySql, 1);
@@ -258,21 +282,21 @@ mod tests {
         compare(&order(false), false, &returned, &primary)
     }
 
-    /// Found by the simulation (seed 4069206): a candidate that had not been detached was compared, then received from the old
-    /// primary, which had come back as well, and was rejoined.
+    /// Regression test for simulation seed 4069206. A candidate that had not been detached was compared, then
+    /// received more from the returned old primary, and was rejoined.
     #[test]
-    fn who_follows_another_than_the_primary_is_told() {
+    fn a_running_channel_from_another_source_is_detected() {
         let (primary, another) =
             (samples::member(Flavor::MySql, 3).target(), samples::channel(Flavor::MySql, 1));
         let mut returned = samples::facts(Flavor::MySql, 2);
-        for (channel, told) in [
+        for (channel, expected) in [
             (Channel { receiver: Receiver::Connecting, ..another.clone() }, true),
             (Channel { receiver: Receiver::Running, ..another.clone() }, true),
             (Channel { receiver: Receiver::Stopped, ..another.clone() }, false),
             (Channel { receiver: Receiver::Running, ..samples::channel(Flavor::MySql, 3) }, false),
         ] {
             returned.channels = vec![channel];
-            assert_eq!(follows_another(&returned, &primary).is_some(), told, "{:?}", returned.channels);
+            assert_eq!(follows_another(&returned, &primary).is_some(), expected, "{:?}", returned.channels);
         }
         returned.channels = vec![another.clone(), another];
         assert!(follows_another(&returned, &primary).is_none(), "a multi-source server is never touched");
@@ -293,7 +317,7 @@ mod tests {
             }
             other => panic!("{other:?}"),
         }
-        // What another wrote comes by the stream.
+        // Replication delivers the transactions that other servers wrote.
         returned.executed.merge(&primary.executed);
         primary.executed.merge(&samples::set("99999999-9999-9999-9999-999999999999:1"));
         assert!(matches!(compare(&order(false), false, &returned, &primary), Return::Contained { .. }));
@@ -309,7 +333,7 @@ mod tests {
             Return::Errant { errant, .. } => assert_eq!(errant, samples::set(&of(2))),
             contained => panic!("{contained:?}"),
         }
-        // Of the present primary: on its way, and to be committed there.
+        // The current primary's own transactions are about to be committed there.
         assert!(matches!(received(&of(3)), Return::Contained { .. }));
     }
 }

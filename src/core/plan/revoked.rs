@@ -1,4 +1,5 @@
-//! Whom a change of the primary reads: its replicas, and theirs where they cannot take over themselves.
+//! Selects the replicas that a failover or switchover reads: the primary's direct replicas, and the replicas
+//! of those that cannot be promoted themselves.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +13,10 @@ use crate::{
     model::server::ServerId,
 };
 
-/// Direct replicas in service, and the replicas of those that are binlog servers or `gone`. Each has one source only: what another
-/// holds of a second one is nothing that this cluster could lose; it is no candidate, and is pointed with the others once there is a
-/// new primary.
+/// Returns the direct replicas in service, and the replicas of those that are binlog servers or `gone`.
+///
+/// Multi-source replicas are excluded. They are never candidates, the cluster cannot lose what they have from
+/// another source, and they are repointed with the others once there is a new primary.
 pub fn of(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoked> {
     let Some(primary) = &cluster.primary else { return Vec::new() };
     let in_service = |m: &Member| !matches!(m.state, MemberState::Quarantined { .. } | MemberState::Replaced);
@@ -34,7 +36,8 @@ pub fn of(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoked> {
         .collect()
 }
 
-/// The same, where those count as gone whom no node reaches that sees the primary fail.
+/// Selects the replicas to read, counting a server as gone if it is unreachable for every node that reports
+/// the primary's failure.
 pub fn by_verdicts(cluster: &Cluster, verdicts: &[DatedVerdict]) -> Vec<Revoked> {
     let current =
         verdicts.iter().map(|dated| &dated.verdict).filter(|verdict| verdict.epoch == cluster.epoch);
@@ -58,7 +61,7 @@ mod tests {
     };
 
     #[test]
-    fn the_second_tier_is_read_behind_a_binlog_server_and_behind_whom_nobody_reaches() {
+    fn the_second_tier_is_read_behind_a_binlog_server_or_an_unreachable_source() {
         let mut cluster = samples::cluster(Flavor::MariaDb, 6);
         for (n, source) in [(4, 2), (5, 3), (6, 4)] {
             cluster.members.get_mut(&id(n)).unwrap().source = Some(id(source));

@@ -1,5 +1,5 @@
-//! A failover promotes the most complete server, so that nothing is lost. Where another one is preferred, that has caught up a moment
-//! later: it takes over then, by an ordinary switchover.
+//! The optional second step of a failover. A failover promotes the most up-to-date server so that nothing is
+//! lost. If another server is preferred, it takes over by an ordinary switchover once it has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,15 +16,17 @@ use crate::{
     },
 };
 
-/// Longest time after a failover in which the second step may follow, milliseconds of log time: later nobody expects it.
+/// How long after a failover the second step may start, in milliseconds of log time. A later switchover would
+/// surprise operators.
 const WITHIN_MS: u64 = 10 * 60_000;
 
-/// So often it is tried: a node that was held up for a moment undoes an attempt.
+/// The maximum number of attempts. A brief stall of a node is enough to roll one back.
 const ATTEMPTS: usize = 3;
-/// Between two of them, milliseconds of log time.
+/// The interval between attempts, in milliseconds of log time.
 const APART_MS: u64 = 10_000;
 
-/// How gladly a server is seen as the primary; the least is the best: its rule, then whether it stands where the old primary did.
+/// Returns a sort key, lowest for the most preferred primary: the promotion rule, then whether the server is
+/// outside the old primary's region, then outside its datacenter.
 pub fn rank(state: &State, home: &Address, member: &Member) -> (PromotionRule, bool, bool) {
     let (of_home, of_member) = (state.datacenter_of(home), state.datacenter_of(&member.address));
     let region = |datacenter: &Option<String>| datacenter.as_ref().and_then(|dc| state.region_of(dc));
@@ -32,8 +34,9 @@ pub fn rank(state: &State, home: &Address, member: &Member) -> (PromotionRule, b
     (state.rule_of(&member.server), elsewhere, of_home.is_some() && of_home != of_member)
 }
 
-/// The direct replica of the primary that is preferred to it, and could take over now. `home`: where the old primary stands;
-/// `among`: the servers that the failover could have promoted. Any replica is preferred to a primary that was promoted while in downtime.
+/// Returns a direct replica that is preferred to the current primary and could take over now. `home` is the
+/// old primary's address, and `among` contains the servers that the failover could have promoted. Any replica
+/// is preferred to a primary that was promoted while in downtime.
 pub fn better<'a>(
     state: &State,
     cluster: &'a Cluster,
@@ -77,7 +80,8 @@ fn is_ready(member: &Member, facts: &ServerFacts) -> bool {
     keeps_up && facts.log_bin && facts.log_replica_updates
 }
 
-/// The failover that made the present primary, where a second step may follow it. `own`: who asks for such steps.
+/// Returns the failover that promoted the current primary, if a second step may follow it now. `own` is the
+/// name under which Quorate requests such switchovers.
 pub fn after<'a>(state: &'a State, cluster: &Cluster, own: &str) -> Option<&'a Recovery> {
     if state.policy_of(&cluster.id).second_step == SecondStep::Leave || cluster.slot.is_some() {
         return None;
@@ -93,7 +97,7 @@ pub fn after<'a>(state: &'a State, cluster: &Cluster, own: &str) -> Option<&'a R
     if tried.len() >= ATTEMPTS || tried.first().is_some_and(lately) {
         return None;
     }
-    // Whatever else came after it, a person's switchover above all, was the last word.
+    // Any later recovery, especially an operator's switchover, overrides the second step.
     let last = of_cluster().nth(tried.len())?;
     let ended_ms = last.ended_ms.filter(|_| last.ending == Some(Ending::Succeeded))?;
     let recent = state.log_time_ms.saturating_sub(ended_ms) < WITHIN_MS;
@@ -106,7 +110,8 @@ mod tests {
     use super::*;
     use crate::{core::samples, model::server::Flavor};
 
-    /// Server 1 was replaced by another; since then `ended` switchovers of `by` were cancelled, the last `ago_ms` ago.
+    /// Returns a state in which server 1 was replaced, and `ended` switchovers requested by `by` have been
+    /// cancelled since, the last one `ago_ms` ago.
     fn state(ended: u64, by: &str, ago_ms: u64) -> State {
         let mut cluster = samples::cluster(Flavor::MySql, 3);
         (cluster.primary, cluster.epoch) = (Some(samples::id(2)), 2);
@@ -128,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_that_was_undone_is_made_again_and_not_for_ever() {
+    fn a_cancelled_attempt_is_retried_a_limited_number_of_times() {
         let follows = |state: &State| {
             let cluster = state.clusters.values().next().expect("one");
             after(state, cluster, "us").is_some()

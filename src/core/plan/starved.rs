@@ -1,7 +1,9 @@
-//! Replicas that a binlog server feeds no more, though they are connected and hear its heartbeat.
+//! Detects replicas that no longer receive transactions from their binlog server, although they are connected
+//! and receive its heartbeats.
 //!
-//! One whose source goes away in the middle of a transaction cuts that off its file. Whoever had been sent a part of it waits behind the
-//! end of that file for ever (MaxScale 21.06), until it connects anew.
+//! If a binlog server loses its source in the middle of a transaction, it truncates that transaction from its
+//! file. A replica that had received part of it then waits beyond the end of the file until it reconnects
+//! (MaxScale 21.06).
 
 use std::collections::BTreeMap;
 
@@ -10,15 +12,18 @@ use crate::{
     model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
 };
 
-/// How long a replica gets nothing before it counts, milliseconds: longer than lies between two probes of it.
+/// How long a replica must receive nothing to count as starved, in milliseconds. This is longer than its
+/// probe interval.
 const STARVED_MS: u64 = 2_500;
 
-/// Who lacks what its binlog server holds: what it had when that was first seen, and when that was.
+/// The replicas that are behind their binlog server, each with its GTID set and the time since which that set
+/// has not changed.
 #[derive(Debug, Default)]
 pub struct Waiting(BTreeMap<ServerId, (GtidSet, u64)>);
 
 impl Waiting {
-    /// Those who have got nothing for too long, each with its source. Their time begins anew.
+    /// Returns the replicas that have received nothing for too long, each with its source, and resets their
+    /// timers.
     pub fn starved(
         &mut self,
         cluster: &Cluster,
@@ -57,7 +62,8 @@ mod tests {
         model::{facts::Channel, server::Flavor},
     };
 
-    /// Whether `db3` counts as starved after each look: when it was, how far `db2` was, and how far `db3`.
+    /// Returns whether `db3` counts as starved after each probe. A probe is its time, the position of `db2`
+    /// and the position of `db3`.
     fn looks(is_binlog_server: bool, looks: &[(u64, u32, u32)]) -> Vec<bool> {
         let mut cluster = samples::cluster(Flavor::MariaDb, 3);
         cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
@@ -75,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_stands_still_behind_a_binlog_server_that_has_more_is_starved() {
+    fn only_a_stalled_replica_of_a_binlog_server_is_starved() {
         let stands = [(0, 9, 5), (2_000, 12, 5), (3_000, 12, 5), (3_200, 12, 5)];
         assert_eq!(looks(true, &stands), [false, false, true, false]);
         assert_eq!(looks(false, &stands), [false; 4]);

@@ -1,5 +1,5 @@
-//! Pictures of a cluster and what is concluded from them. A picture names, for each member that answers, `w` or `r`
-//! (takes writes or not), and whom it replicates from: `>2` connected, `~2` not connected.
+//! Tests the detection of a manual primary change. A topology is written as one item per reachable member:
+//! `w` (writable) or `r` (read-only), followed by its source, `>2` if connected or `~2` if not.
 
 use super::*;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     },
 };
 
-/// Four members; 1 is the primary of the record.
+/// Returns a cluster of four members whose recorded primary is server 1.
 fn cluster() -> Cluster {
     samples::cluster(Flavor::MariaDb, 4)
 }
@@ -30,7 +30,7 @@ fn facts(n: u32, text: &str) -> ServerFacts {
     ServerFacts { read_only: text.starts_with('r'), channels, ..samples::facts(Flavor::MariaDb, n) }
 }
 
-/// `1:w 2:r>1 ...`; who is not named does not answer.
+/// Parses a topology such as `1:w 2:r>1`. Members that are not listed are unreachable.
 fn seen(picture: &str) -> BTreeMap<ServerId, Arc<ServerFacts>> {
     picture
         .split_whitespace()
@@ -43,7 +43,7 @@ fn seen(picture: &str) -> BTreeMap<ServerId, Arc<ServerFacts>> {
 }
 
 #[test]
-fn the_record_follows_only_what_all_that_answer_agree_on() {
+fn a_change_is_accepted_only_if_all_reachable_members_agree() {
     let moved = [
         ("1:r>2 2:w 3:r>2 4:r>2", "the old primary follows too"),
         ("1:r 2:w 3:r>2 4:r>2", "the old one is read-only and stands alone"),
@@ -61,12 +61,12 @@ fn the_record_follows_only_what_all_that_answer_agree_on() {
         assert!(is, "{name}: {judged:?}");
     }
     let unclear = [
-        ("1:w 2:w 3:r>2 4:r>1", "takes writes too", "two primaries"),
+        ("1:w 2:w 3:r>2 4:r>1", "is writable too", "two primaries"),
         ("1:r 2:w 3:r>1 4:r>2", "db3:3306 is not seen", "one follows the old primary still"),
         ("1:r 2:w 3:r~2 4:r>2", "db3:3306 is not seen", "one is not connected"),
-        ("1:r 2:w 3:w 4:r>2", "db2:3306 and db3:3306 take writes", "two new ones"),
-        ("1:r 2:w", "nobody replicates", "nobody follows"),
-        ("1:r~2 2:w 3:r>2 4:r>2", "does not follow", "the old one is not connected"),
+        ("1:r 2:w 3:w 4:r>2", "db2:3306 and db3:3306 are writable", "two new ones"),
+        ("1:r 2:w", "has no replicas", "nobody follows"),
+        ("1:r~2 2:w 3:r>2 4:r>2", "does not replicate from it", "the old one is not connected"),
         ("1:r>2 2:w 3:r>2>1 4:r>2", "db3:3306 is not seen", "one has two sources"),
         ("1:r>2 2:w 3:r 4:r>2", "db3:3306 is not seen", "one follows nobody"),
     ];
@@ -79,9 +79,9 @@ fn the_record_follows_only_what_all_that_answer_agree_on() {
         ("1:w 2:r>1 3:r>1 4:r>1", "as recorded"),
         ("1:w 2:w 3:r>1 4:r>1", "a replica was detached, and nobody follows it"),
         ("1:r 2:r>1 3:r>1 4:r>1", "a read-only primary"),
-        ("2:w 3:r>2 4:r>2", "the old primary does not answer: a matter of recovery"),
+        ("2:w 3:r>2 4:r>2", "the old primary is unreachable, which is left to a recovery"),
         ("1:w 2:w>1 3:r>1 4:r>1", "a writable replica"),
-        ("", "nobody answers"),
+        ("", "all members are unreachable"),
     ];
     for (picture, name) in same {
         assert_eq!(changed_by_others(&cluster(), &seen(picture)), Outside::Same, "{name}");
@@ -89,12 +89,12 @@ fn the_record_follows_only_what_all_that_answer_agree_on() {
 }
 
 #[test]
-fn one_that_was_set_aside_is_not_followed_and_has_no_say() {
+fn a_quarantined_server_is_not_accepted_as_primary_and_is_otherwise_ignored() {
     let quarantined = MemberState::Quarantined { errant: "0-1-9".into(), why: String::new() };
     let mut with = cluster();
     with.members.get_mut(&id(2)).unwrap().state = quarantined.clone();
     let judged = changed_by_others(&with, &seen("1:r>2 2:w 3:r>2 4:r>2"));
-    assert!(matches!(&judged, Outside::Unclear { why } if why.contains("set aside")), "{judged:?}");
+    assert!(matches!(&judged, Outside::Unclear { why } if why.contains("out of service")), "{judged:?}");
     let mut with = cluster();
     with.members.get_mut(&id(4)).unwrap().state = quarantined;
     let judged = changed_by_others(&with, &seen("1:r>2 2:w 3:r>2 4:r"));
