@@ -1,9 +1,10 @@
 //! The reconciler's decisions: compares the desired state and the group's records with what the leader observes, and
 //! returns what should be done about each difference.
 //!
-//! The rules stand in [`rules`]. [`Memory`] decides when a rule that applies may act: its condition must have lasted, nothing
-//! for the same subject may be running, and the backoff after the last attempt must be over. `server::reconciler` carries the
-//! intents out and reports every outcome back. The failover path does not pass through here.
+//! The rules are listed in [`rules`]. [`Memory`] decides when a rule that applies may act: its condition must
+//! have persisted, no task for the same subject may be running, and the backoff after the last attempt must
+//! be over. `daemon::reconciler` carries out the intents and reports every outcome back. Failovers do not go
+//! through the reconciler.
 
 mod ackers_record;
 mod aliases;
@@ -39,7 +40,7 @@ pub fn reconcile(state: &State, view: &ClusterView<'_>, memory: &mut Memory) -> 
     let context = Context::new(state, view, history);
     let mut intents = Vec::new();
     for rule in rules::CLUSTER_RULES {
-        // A recovery has its cluster to itself.
+        // No rule acts on a cluster while a recovery runs there.
         let is_allowed = view.cluster.slot.is_none() && (rule.gate == Gate::Always || context.may_repair());
         let findings = if is_allowed { (rule.find)(&context) } else { Vec::new() };
         let resume =

@@ -1,5 +1,5 @@
-//! Who is restarted as a witness, when only that could tell whether a silent primary lives: a replica whose loss costs
-//! least, and never the one that would be promoted.
+//! Chooses the canary replica, whose receiver is restarted to test whether a silent primary still accepts
+//! connections. The canary is the replica that is cheapest to lose, and never the one that would be promoted.
 
 use super::{
     choose::Sets,
@@ -17,33 +17,35 @@ use crate::{
     },
 };
 
-/// The witness and the candidate it spares. Refused where nobody could be promoted: then nothing is asked.
+/// Returns the canary and the preferred candidate. Refuses if no server could be promoted, because the test
+/// would then be pointless.
 pub fn choose(
     state: &State,
     cluster: &Cluster,
-    wish: &Previewed,
-    sets: &Sets,
+    request: &Previewed,
+    inputs: &Sets,
 ) -> Result<(ServerId, ServerId), Refusal> {
-    assert_eq!(wish.kind, Kind::Failover, "a witness is called for an automatic failover");
-    let candidate = preview::decide(state, cluster, wish, sets)?.candidate.server;
-    let mut whys = Vec::new();
-    let mut fitting: Vec<(bool, &ServerId)> = Vec::new();
+    assert_eq!(request.kind, Kind::Failover, "a canary is used only for an automatic failover");
+    let candidate = preview::decide(state, cluster, request, inputs)?.candidate.server;
+    let mut reasons = Vec::new();
+    let mut eligible: Vec<(bool, &ServerId)> = Vec::new();
     for (server, member) in &cluster.members {
         if cluster.primary.as_ref() == Some(server) {
             continue;
         }
-        let facts = sets.facts.get(server);
+        let facts = inputs.facts.get(server);
         let fits =
             state.witness_fits(cluster, server, &candidate).and_then(|()| may_pause(facts, &member.channel));
         match fits {
-            // One that acknowledges nothing costs the clients nothing.
-            Ok(()) => fitting.push((is_acker(cluster, server), server)),
-            Err(why) => whys.push(format!("{}: {why}", member.address)),
+            // A replica that does not acknowledge commits is preferred, because restarting it cannot delay
+            // clients.
+            Ok(()) => eligible.push((is_acker(cluster, server), server)),
+            Err(why) => reasons.push(format!("{}: {why}", member.address)),
         }
     }
-    match fitting.into_iter().min() {
+    match eligible.into_iter().min() {
         Some((_, server)) => Ok((server.clone(), candidate)),
-        None => Err(Refusal::NoWitness { why: whys.join("; ") }),
+        None => Err(Refusal::NoWitness { why: reasons.join("; ") }),
     }
 }
 
@@ -51,21 +53,22 @@ fn is_acker(cluster: &Cluster, server: &ServerId) -> bool {
     matches!(&cluster.durability, crate::core::structure::Durability::SemiSync { ackers, .. } if ackers.contains(server))
 }
 
-/// Whether its receiver may be restarted, as far as was seen: it runs, and the applier beside it.
+/// Checks that the replica's receiver can be restarted safely: both threads run, and the relay log is
+/// applied.
 fn may_pause(facts: Option<&ServerFacts>, channel: &str) -> Result<(), String> {
-    let facts = facts.ok_or("not reached")?;
+    let facts = facts.ok_or("it is unreachable")?;
     if facts.version.is_binlog_server() {
-        return Err("it is a binlog server, which does not stop while its source is silent".into());
+        return Err("it is a binlog server, which cannot be stopped while its source is silent".into());
     }
-    let channel = facts.channels.iter().find(|c| c.name == channel).ok_or("it replicates from nobody")?;
+    let channel = facts.channels.iter().find(|c| c.name == channel).ok_or("it is not a replica")?;
     if channel.receiver != Receiver::Running {
-        return Err("its receiver does not run".into());
+        return Err("its IO thread is not running".into());
     }
     if !channel.applier_running || channel.applier_error.is_some() {
-        return Err("its applier does not run".into());
+        return Err("its SQL thread is not running".into());
     }
     if !facts.executed.contains(&channel.received) {
-        return Err("it has not applied all that it received".into());
+        return Err("it has not applied its whole relay log".into());
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ pub fn is_wanted(view: &View<'_>) -> bool {
     let interval_ms = view.policy.write_probe_interval_ms;
     let Some(member) = view.cluster.primary_member().filter(|_| interval_ms > 0) else { return false };
     let primary = Server::of(view, None, member);
-    let (Some(facts), Some(seen)) = (primary.facts, view.observations.get(&member.server)) else {
+    let (Some(facts), Some(observation)) = (primary.facts, view.observations.get(&member.server)) else {
         return false;
     };
     let is_left_alone = view.recoveries_running
@@ -21,15 +21,16 @@ pub fn is_wanted(view: &View<'_>) -> bool {
         || primary.downtime.is_some()
         || view.cluster.recoveries.observe;
     // Half an interval, because the previous probe write moved the position as well.
-    let moved_ms = seen.last_advance.as_ref().map(|advance| advance.at_ms).or(seen.watched_since_ms);
+    let moved_ms =
+        observation.last_advance.as_ref().map(|advance| advance.at_ms).or(observation.watched_since_ms);
     let is_idle = moved_ms.is_some_and(|at| view.now_ms.saturating_sub(at) >= interval_ms / 2);
-    let answers_promptly = seen
+    let answers_promptly = observation
         .answered_ms
         .is_some_and(|at| view.now_ms.saturating_sub(at) < 2 * view.policy.primary_probe_interval_ms);
     !is_left_alone
         && is_idle
         && answers_promptly
-        && seen.pending_commits.stall().is_none()
+        && observation.pending_commits.stall().is_none()
         && takes_probe_writes(facts)
         && has_enough_receivers(view, &primary, facts)
 }
@@ -122,9 +123,9 @@ mod tests {
         let mut case = Case::default();
         for n in [1, 2] {
             case.facts(n);
-            let seen = case.seen(n);
-            (seen.watched_since_ms, seen.answered_ms) = (Some(0), Some(NOW_MS));
-            seen.last_attempt = Some((NOW_MS, AttemptEnd::Answered));
+            let observation = case.seen(n);
+            (observation.watched_since_ms, observation.answered_ms) = (Some(0), Some(NOW_MS));
+            observation.last_attempt = Some((NOW_MS, AttemptEnd::Answered));
         }
         change(&mut case);
         is_wanted(&View {

@@ -1,7 +1,8 @@
 //! Keeps the record of the replicas that may have acknowledged a commit (P6).
 //!
-//! The record may only be too large. A replica joins it on any sign that it may acknowledge, whatever is unknown about the
-//! others. It leaves only when enough of the others hold everything that it may have acknowledged.
+//! The record may contain too many replicas, but never too few. A replica is added on any evidence that it
+//! may acknowledge, whatever is unknown about the others. It is removed only when enough of the others have
+//! everything that it may have acknowledged.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -28,7 +29,8 @@ use crate::{
 fn possible_ackers(cx: &Context<'_>) -> BTreeSet<ServerId> {
     let Some(primary) = cx.cluster.primary_member() else { return BTreeSet::new() };
     let may_acknowledge = |member: &&Member| {
-        let Some(facts) = cx.observation(&member.server).and_then(|seen| seen.facts.as_ref()) else {
+        let Some(facts) = cx.observation(&member.server).and_then(|observation| observation.facts.as_ref())
+        else {
             return false;
         };
         // Old facts may be from before the server was moved away, so they count only together with the recorded source.
@@ -55,7 +57,7 @@ fn observed(cx: &Context<'_>) -> Durability {
     if semi.source_enabled != Some(true) {
         return match goal {
             SemiSyncGoal::Off => Durability::Async,
-            // The reason that a recovery recorded says more.
+            // Keep the reason that a recovery recorded, which is more specific.
             _ if goal.acks().is_some() && matches!(recorded, Durability::Unprotected { .. }) => {
                 recorded.clone()
             }
@@ -92,7 +94,8 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     if durability == cx.cluster.durability {
         return Vec::new();
     }
-    // While an operation changes semi-sync, the log records less than is proposed. Its end is worth another try at once.
+    // While an operation changes semi-sync, the log records less than is proposed, so retry as soon as the
+    // operation ends.
     let version = (durability.clone(), cx.state.open_operations(&cx.cluster.id).count());
     let change = Change::SetDurability { cluster: cx.cluster.id.clone(), durability };
     vec![Finding::new(Task::Propose(change)).version(version)]
@@ -102,7 +105,7 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
 fn may_be_connected(cx: &Context<'_>, primary: &Member, server: &ServerId) -> bool {
     match (cx.fresh.get(server), cx.observation(server)) {
         (Some(facts), _) => durability::acknowledges(facts, primary),
-        (None, Some(seen)) => !matches!(seen.last_attempt, Some((_, AttemptEnd::Refused))),
+        (None, Some(observation)) => !matches!(observation.last_attempt, Some((_, AttemptEnd::Refused))),
         (None, None) => cx.cluster.members.contains_key(server),
     }
 }
@@ -165,7 +168,7 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
             && member.source.as_ref() == Some(&primary.server)
     };
     let stays = |server: &ServerId| {
-        // Placeholders and forgotten servers are no members.
+        // Placeholders and forgotten servers are not members.
         let Some(member) = cx.cluster.members.get(server) else { return false };
         let is_rejoining =
             cx.state.order_of(server).is_some_and(|order| order.stage == OrderStage::Rejoining);
@@ -201,7 +204,8 @@ pub(super) fn retire(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(Task::Read(batches)).version((&found.leaving, &found.staying, cx.cluster.epoch))]
 }
 
-/// Updates the record if enough of the staying ackers hold all that the primary had executed after the change.
+/// Updates the record if enough of the remaining ackers have everything that the primary had executed after
+/// the change.
 pub(super) fn retire_if_safe(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
     let Retirement { acks, leaving, staying } = retirement(cx)?;
     let read = |member: &Member| -> Option<&ServerFacts> {
@@ -215,16 +219,17 @@ pub(super) fn retire_if_safe(cx: &Context<'_>, _subject: &str, response: Respons
         servers.iter().filter_map(|server| cx.cluster.members.get(server)).collect()
     };
     let primary = cx.cluster.primary_member()?;
-    let of_primary = read(primary)?;
+    let primary_facts = read(primary)?;
     let has_stopped = |member| read(member).is_some_and(|facts| !durability::acknowledges(facts, primary));
-    let holds_all = |facts: &&ServerFacts| durability::hold_all(of_primary, std::slice::from_ref(facts));
+    let holds_all = |facts: &&ServerFacts| durability::hold_all(primary_facts, std::slice::from_ref(facts));
     let holders = members(&staying).into_iter().filter_map(read).filter(holds_all).count();
     let is_safe = members(&leaving).into_iter().all(has_stopped)
-        && unexplained_clients(cx, (primary, of_primary), &staying) == 0
+        && unexplained_clients(cx, (primary, primary_facts), &staying) == 0
         && holders >= acks as usize;
-    let raised = of_primary.semi_sync.source_wait_for.filter(|now| *now > acks && holders >= *now as usize);
+    let raised =
+        primary_facts.semi_sync.source_wait_for.filter(|now| *now > acks && holders >= *now as usize);
     let durability = Durability::SemiSync { acks: raised.unwrap_or(acks), ackers: staying };
-    let is_news = durability != cx.cluster.durability;
-    (is_safe && is_news)
+    let has_changed = durability != cx.cluster.durability;
+    (is_safe && has_changed)
         .then(|| Task::Propose(Change::SetDurability { cluster: cx.cluster.id.clone(), durability }))
 }

@@ -63,7 +63,7 @@ pub(super) fn name_cluster(cx: &Context<'_>, _subject: &str, response: Response)
     }
 }
 
-/// Finds the servers to ask for their alias: a new member at once, and then with each inventory.
+/// Finds the servers to query for their alias: a new member at once, and then with each inventory.
 pub(super) fn servers(cx: &Context<'_>) -> Vec<Finding> {
     let Some(sql) = &cx.policy.server_alias_query else { return Vec::new() };
     cx.cluster.members.values().filter_map(|member| query(cx, member, sql)).collect()

@@ -1,4 +1,4 @@
-//! What the rules look at.
+//! The inputs of the rules.
 
 use std::{
     cell::OnceCell,
@@ -49,13 +49,13 @@ pub struct ClusterView<'a> {
     pub cluster: &'a Cluster,
     /// The observations of its members.
     pub observations: &'a BTreeMap<ServerId, Observation>,
-    /// The most that each member was ever seen to hold.
+    /// The GTID watermark of each member.
     pub watermarks: &'a Marks,
     /// The members that an operation is changing.
     pub moving: &'a BTreeSet<ServerId>,
     /// When the last recovery or operation ended. Earlier facts do not show its result.
     pub changed_ms: u64,
-    /// Whether some facts still predate that.
+    /// Whether some facts are still older than `changed_ms`.
     pub is_settling: bool,
     /// The current time.
     pub now_ms: u64,
@@ -71,25 +71,26 @@ impl ClusterView<'_> {
     fn answered(&self) -> impl Iterator<Item = (&ServerId, &Observation)> {
         self.observations
             .iter()
-            .filter(|(_, seen)| matches!(seen.last_attempt, Some((_, AttemptEnd::Answered))))
+            .filter(|(_, observation)| matches!(observation.last_attempt, Some((_, AttemptEnd::Answered))))
     }
 
-    /// Returns whether a server's last answer shows the result of the last recovery or operation. A slow probe that began before
-    /// that ended may not.
-    fn is_current(&self, seen: &Observation) -> bool {
-        seen.asked_ms.or(seen.answered_ms) >= Some(self.changed_ms)
+    /// Returns whether a server's last response reflects the last recovery or operation. A slow probe that
+    /// began before that ended may not.
+    fn is_current(&self, observation: &Observation) -> bool {
+        observation.asked_ms.or(observation.answered_ms) >= Some(self.changed_ms)
     }
 
-    /// Returns whether every server that answers has been read since the last recovery or operation. Dead ones are not waited for.
+    /// Returns whether every reachable server has been read since the last recovery or operation. Dead
+    /// servers are not waited for.
     pub(super) fn is_settled(&self) -> bool {
-        let has_answered = |(_, seen): (_, &Observation)| self.is_current(seen);
+        let has_answered = |(_, observation): (_, &Observation)| self.is_current(observation);
         !self.is_settling || self.now_ms >= self.changed_ms + REPROBE_MS && self.answered().all(has_answered)
     }
 
     /// Returns copies of the facts of the members that answered their last probe.
     pub(super) fn answering(&self) -> BTreeMap<ServerId, ServerFacts> {
         self.answered()
-            .filter_map(|(server, seen)| Some((server.clone(), seen.facts.as_deref()?.clone())))
+            .filter_map(|(server, observation)| Some((server.clone(), observation.facts.as_deref()?.clone())))
             .collect()
     }
 }
@@ -133,16 +134,18 @@ pub(super) struct Context<'a> {
 impl<'a> Context<'a> {
     pub fn new(state: &'a State, view: &'a ClusterView<'a>, history: &'a History) -> Self {
         let is_recent = |at_ms: u64| view.now_ms.saturating_sub(at_ms) <= FRESH_MS;
-        let fresh = view
-            .answered()
-            .filter(|(_, seen)| view.is_current(seen) && seen.answered_ms.is_some_and(is_recent));
+        let fresh = view.answered().filter(|(_, observation)| {
+            view.is_current(observation) && observation.answered_ms.is_some_and(is_recent)
+        });
         Self {
             state,
             cluster: view.cluster,
             policy: state.policy_of(&view.cluster.id),
             view,
             history,
-            fresh: fresh.filter_map(|(server, seen)| Some((server.clone(), seen.facts.clone()?))).collect(),
+            fresh: fresh
+                .filter_map(|(server, observation)| Some((server.clone(), observation.facts.clone()?)))
+                .collect(),
             answering: OnceCell::new(),
             problems: OnceCell::new(),
         }
@@ -225,7 +228,7 @@ impl<'a> Context<'a> {
     /// Returns the servers on which the leader itself sees a repairable problem with this code.
     pub fn sees(&self, code: Code) -> impl Iterator<Item = &ServerId> {
         let problems = self.problems.get_or_init(|| ailing::seen(&self.analysis()));
-        problems.iter().filter(move |(seen, _)| *seen == code).map(|(_, server)| server)
+        problems.iter().filter(move |(found, _)| *found == code).map(|(_, server)| server)
     }
 
     /// Returns the task that asks the other nodes for the problems they see in this cluster.
@@ -233,11 +236,11 @@ impl<'a> Context<'a> {
         Task::AskProblems(vec![self.cluster.id.clone()])
     }
 
-    /// Returns the problems with this code that a majority of the voters sees, the leader among them (P2).
+    /// Returns the problems with this code that a majority of the voters, including the leader, reports (P2).
     pub fn agreed(&self, code: Code, response: &Response) -> Vec<Agreement> {
         let Response::Problems(others) = response else { return Vec::new() };
         let agreement = |subject: &ServerId| {
-            let seeing = others.iter().filter(|(_, seen)| seen.contains(&(code, subject.clone())));
+            let seeing = others.iter().filter(|(_, problems)| problems.contains(&(code, subject.clone())));
             let nodes = seeing.map(|(node, _)| *node).chain([self.view.node]);
             Agreement {
                 code,
@@ -266,18 +269,24 @@ impl<'a> Context<'a> {
     /// Returns the task that runs one action on a member, outside any operation.
     pub fn run(&self, member: &Member, action: Action, then: AfterStep) -> Task {
         let (cluster, server) = (self.cluster.id.clone(), member.server.clone());
-        let warrant = match self.is_primary(&server) {
+        let authorization = match self.is_primary(&server) {
             true => Warrant::Primary(cluster, server),
             false => Warrant::Replica(cluster, server),
         };
-        Task::Run { warrant, step: Step::new(member.target(), action), timeout_ms: STEP_TIMEOUT_MS, then }
+        Task::Run {
+            warrant: authorization,
+            step: Step::new(member.target(), action),
+            timeout_ms: STEP_TIMEOUT_MS,
+            then,
+        }
     }
 
-    /// Returns a version that changes when the primary changes or a member comes, goes or restarts. A repair that has
-    /// failed is worth another try at once then.
+    /// Returns a finding version that changes when the primary changes, or when a member becomes reachable or
+    /// unreachable or restarts. A failed repair is then retried at once.
     pub fn situation(&self) -> String {
-        let run = |seen: &Observation| seen.boot.map(|boot| boot.started_at_s);
-        let runs: Vec<_> = self.view.answered().map(|(server, seen)| (server, run(seen))).collect();
+        let run = |observation: &Observation| observation.boot.map(|boot| boot.started_at_s);
+        let runs: Vec<_> =
+            self.view.answered().map(|(server, observation)| (server, run(observation))).collect();
         format!("{} {runs:?}", self.cluster.epoch)
     }
 }
@@ -288,7 +297,7 @@ impl From<StartOperation> for Task {
     }
 }
 
-/// Returns the job that runs `chore` on a server and is never rolled back.
-pub(super) fn job(server: &ServerId, chore: Chore) -> Job {
-    Job { server: server.clone(), deed: Deed::Tend { chore, back: None } }
+/// Returns a job that runs the command on a server and is never rolled back.
+pub(super) fn job(server: &ServerId, command: Chore) -> Job {
+    Job { server: server.clone(), deed: Deed::Tend { chore: command, back: None } }
 }

@@ -21,19 +21,19 @@ use crate::{
     model::server::ClusterId,
 };
 
-/// Finds that this build understands more than the group's feature level allows.
+/// Finds that this build supports a higher feature level than the group uses.
 pub(super) fn old_level(cx: &GroupContext<'_>) -> Vec<Finding> {
     (cx.state.feature_level < FEATURE_LEVEL).then(|| Finding::new(Task::AskLevels)).into_iter().collect()
 }
 
-/// Raises the level to the lowest that the voters understand. Every voter must have answered.
+/// Raises the feature level to the highest that all voters support. Every voter must have responded.
 pub(super) fn raise_level(cx: &GroupContext<'_>, _subject: &str, response: Response) -> Option<Task> {
     let Response::Levels(mut levels) = response else { return None };
     levels.insert(cx.view.node, FEATURE_LEVEL);
     let lowest = cx.view.voters.iter().map(|node| levels.get(node).copied()).min().flatten();
     Some(match lowest.filter(|level| *level > cx.state.feature_level) {
         Some(level) => Task::Propose(Change::RaiseFeatureLevel { level }),
-        None => Task::Fail("a voter runs an older release or does not answer".into()),
+        None => Task::Fail("a voter runs an older release or is unreachable".into()),
     })
 }
 
@@ -47,13 +47,14 @@ pub(super) fn no_id(cx: &GroupContext<'_>) -> Vec<Finding> {
             cluster: cluster.id.clone(),
             generation: cluster.generation,
             members: Vec::new(),
-            why: "this group of nodes has an id of its own from now on".to_owned(),
+            why: "assigned an ID to this group of nodes".to_owned(),
         }
     });
     change.map(|change| Finding::new(Task::Propose(change))).into_iter().collect()
 }
 
-/// Finds that a block, downtime or backoff is over. Log time advances only with entries, so an empty one is proposed.
+/// Finds that a recovery cooldown, downtime or backoff has expired. Log time advances only with entries, so
+/// an empty one is proposed.
 pub(super) fn expiry(cx: &GroupContext<'_>) -> Vec<Finding> {
     let due =
         cx.state.next_expiry().filter(|at_ms| cx.view.log_now_ms.is_some_and(|now_ms| now_ms >= *at_ms));

@@ -1,4 +1,4 @@
-//! Routine work on the servers that repairs nothing.
+//! Routine work on the servers, other than repairs.
 
 use super::{
     context::Context,
@@ -22,13 +22,13 @@ use crate::{
     },
 };
 
-/// Finds members on which earlier leaders may still have sessions. Any step that touches a receiver must first see those gone,
-/// once in a term; doing it now keeps that off the failover path.
+/// Finds members on which earlier leaders may still have sessions. Before a step touches a receiver, those
+/// sessions must have been confirmed gone, once per term. Doing that now keeps it off the failover path.
 pub(super) fn stale_sessions(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |member: &Member| {
-        let warrant = Warrant::Member(cx.cluster.id.clone(), member.server.clone());
+        let authorization = Warrant::Member(cx.cluster.id.clone(), member.server.clone());
         let step = Step::new(member.target(), Action::KillPredecessors);
-        Finding::new(Task::Run { warrant, step, timeout_ms: 1_000, then: AfterStep::Nothing })
+        Finding::new(Task::Run { warrant: authorization, step, timeout_ms: 1_000, then: AfterStep::Nothing })
             .about(&member.server)
     };
     cx.cluster
@@ -91,7 +91,7 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
                 && channel.receiver == Receiver::Stopped
                 && channel.is_from(&old.identity, &old.address)
         })?;
-        // The channel of a pair is wanted, and an operation may be setting it up.
+        // A co-primary pair needs a channel on the primary, and an operation may be setting one up.
         (!cx.view.moving.contains(&primary.server)).then_some(())?;
         let step = Step::new(
             primary.target(),
@@ -108,7 +108,8 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
     found.into_iter().collect()
 }
 
-/// Returns the primary, this group's ownership marker for it, and what the markers on the primary say.
+/// Returns the primary, its facts, this group's ownership marker, and the owner according to the markers on
+/// the primary.
 fn ownership<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts, Claim, Care)> {
     let (primary, facts) = cx.primary()?;
     let own = cx.state.own_claim(&cx.cluster.id)?;
@@ -133,7 +134,8 @@ pub(super) fn unmarked(cx: &Context<'_>) -> Vec<Finding> {
     ))]
 }
 
-/// Finds another group's ownership marker in the place of this group's. The inventory may be a minute old, so the primary is read.
+/// Finds that another group's ownership marker has replaced this group's. The inventory may be a minute old,
+/// so the primary is read again.
 pub(super) fn foreign_marker(cx: &Context<'_>) -> Vec<Finding> {
     match ownership(cx) {
         Some((primary, _, _, Care::Anothers(_))) if cx.cluster.recoveries.enabled => {
@@ -156,8 +158,9 @@ pub(super) fn yield_cluster(cx: &Context<'_>, _subject: &str, response: Response
         return Some(Task::Refresh(vec![primary.server.clone()]));
     };
     let why = format!(
-        "{} is marked as another group's ({}; group {}): that one recovers it. `quorate forget {}` ends the care of \
-         this group, {}; `quorate take-over {}` takes it back",
+        "another group of nodes now manages {} ({}; group {}) and performs its failovers. Run \
+         `quorate forget {}` to remove the cluster from this group ({}), or `quorate take-over {}` to \
+         manage it here again",
         primary.address,
         other.says,
         other.group,
@@ -177,12 +180,13 @@ pub(super) fn replication_group(cx: &Context<'_>) -> Vec<Finding> {
     found.map(|change| Finding::new(Task::Propose(change))).into_iter().collect()
 }
 
-/// Finds a primary that needs Pseudo-GTID markers, because policy asks for them and a replica replicates by file and position.
+/// Finds a primary that needs Pseudo-GTID markers, because policy enables them and a replica replicates by
+/// file and position.
 pub(super) fn pseudo_gtid(cx: &Context<'_>) -> Vec<Finding> {
     let Some((primary, _)) = cx.primary().filter(|_| cx.policy.binlog_marks_ms > 0) else {
         return Vec::new();
     };
-    let facts = cx.view.observations.values().filter_map(|seen| seen.facts.as_ref());
+    let facts = cx.view.observations.values().filter_map(|observation| observation.facts.as_ref());
     if facts.flat_map(|facts| &facts.channels).all(|channel| channel.by_gtid) {
         return Vec::new();
     }

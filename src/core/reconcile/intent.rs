@@ -34,7 +34,6 @@ pub struct Key {
 pub struct Intent {
     /// The key under which the outcome is reported.
     pub key: Key,
-    /// The work.
     pub task: Task,
 }
 
@@ -47,7 +46,7 @@ pub enum Task {
     Switchover(Box<StartRecovery>),
     /// Run one step on a server.
     Run {
-        /// What in the log allows the step.
+        /// The log entry that authorizes the step.
         warrant: Warrant,
         /// The server and the action.
         step: Step,
@@ -58,9 +57,8 @@ pub enum Task {
     },
     /// Compare a fenced server with the primary, then rejoin or quarantine it.
     Rejoin {
-        /// The standing order about the server.
+        /// The server's rejoin task.
         order: StandingOrder,
-        /// The primary.
         primary: Target,
     },
     /// Probe all servers of the cluster now, and read a full inventory of these.
@@ -68,12 +66,7 @@ pub enum Task {
     /// Read servers over new connections: the batches one after another, the servers of a batch in parallel.
     Read(Vec<Vec<Address>>),
     /// Run an operator's query on servers.
-    Query {
-        /// The servers.
-        addresses: Vec<Address>,
-        /// The statement.
-        sql: String,
-    },
+    Query { addresses: Vec<Address>, sql: String },
     /// Ask the other nodes which problems they see in these clusters.
     AskProblems(Vec<ClusterId>),
     /// Ask the other voters which feature level they understand.
@@ -85,7 +78,6 @@ pub enum Task {
 /// What the runner does after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AfterStep {
-    /// Nothing.
     Nothing,
     /// Probe the cluster and read the server's inventory, so that the result is seen soon.
     Refresh,
@@ -128,7 +120,8 @@ pub enum Outcome {
     Done,
     /// The task read something.
     Answered(Response),
-    /// Something passing stood in the way, such as another operation. The rule tries again soon and nothing is reported.
+    /// A temporary obstacle, such as another operation, prevented the task. The rule retries soon and nothing
+    /// is reported.
     Postponed,
     /// The log or a server refused the task, or it did not work.
     Failed(String),

@@ -1,4 +1,4 @@
-//! Every rule of the choice: each case breaks one for one replica, and the other is chosen, or nobody.
+//! Tests every rule for choosing the canary replica.
 
 use super::*;
 use crate::{
@@ -25,7 +25,7 @@ fn facts(n: u32) -> ServerFacts {
     ServerFacts { executed: all, channels: vec![channel], ..samples::facts(Flavor::MySql, n) }
 }
 
-/// A silent primary db1 and its replicas db2 (who would be promoted), db3 and db4.
+/// A silent primary db1 with the replicas db2 (the preferred candidate), db3 and db4.
 struct Case {
     state: State,
     sets: Sets,
@@ -69,7 +69,7 @@ impl Case {
         };
         let revoked =
             (2..=4).map(|n| Revoked { target: member(n).target(), channel: String::new() }).collect();
-        let wish = Previewed {
+        let request = Previewed {
             kind: Kind::Failover,
             to: None,
             waived: vec![],
@@ -77,18 +77,18 @@ impl Case {
             revoked,
             semi_sync,
         };
-        choose(&self.state, cluster, &wish, &self.sets)
+        choose(&self.state, cluster, &request, &self.sets)
     }
 }
 
 #[test]
-fn one_is_chosen_and_never_the_preferred_candidate() {
+fn the_canary_is_never_the_preferred_candidate() {
     assert_eq!(Case::new().choose().unwrap(), (id(3), id(2)));
-    // Whoever is preferred is spared, whatever its place.
+    // The preferred candidate is spared whatever its address.
     let mut case = Case::new();
     case.facts(3).executed = set(&format!("{PRIMARY}:1-20"));
     assert_eq!(case.choose().unwrap(), (id(2), id(3)));
-    // Nobody but the candidate is left.
+    // Only the candidate is left.
     let mut case = Case::new();
     for n in [3, 4] {
         case.cluster().members.remove(&id(n));
@@ -99,10 +99,10 @@ fn one_is_chosen_and_never_the_preferred_candidate() {
 }
 
 #[test]
-fn one_that_acknowledges_nothing_comes_first_and_k_acks_are_left() {
+fn a_non_acker_is_preferred_and_enough_ackers_must_remain() {
     let mut case = Case::new();
     case.semi_sync(1, &[2, 3]);
-    assert_eq!(case.choose().unwrap(), (id(4), id(2)), "it costs the clients nothing");
+    assert_eq!(case.choose().unwrap(), (id(4), id(2)), "restarting a non-acker cannot delay clients");
     let mut case = Case::new();
     case.semi_sync(2, &[2, 3, 4]);
     assert_eq!(case.choose().unwrap().0, id(3), "two are left");
@@ -113,18 +113,24 @@ fn one_that_acknowledges_nothing_comes_first_and_k_acks_are_left() {
     assert!(refused.contains(&format!("db3:3306: {why}; db4:3306: {why}")), "{refused}");
 }
 
-/// What is against db3; db4 is then chosen. With the same against both, nobody is, and it is said of each.
+/// If db3 breaks a rule, db4 is chosen. If both do, the refusal gives the reason for each.
 #[test]
 fn each_rule_passes_a_replica_over() {
     type Break = fn(&mut Case, u32);
     let rules: [(Break, &str); 11] = [
-        (|case, n| case.channel(n).applier_running = false, "its applier does not run"),
-        (|case, n| case.channel(n).applier_error = Some((1062, "dup".into())), "its applier does not run"),
-        (|case, n| case.channel(n).received = set(&format!("{PRIMARY}:1-11")), "it has not applied all"),
-        (|case, n| case.channel(n).receiver = Receiver::Connecting, "its receiver does not run"),
-        (|case, n| case.channel(n).receiver = Receiver::Stopped, "its receiver does not run"),
-        (|case, n| case.facts(n).channels.clear(), "it replicates from nobody"),
-        (|case, n| drop(case.sets.facts.remove(&id(n))), "not reached"),
+        (|case, n| case.channel(n).applier_running = false, "its SQL thread is not running"),
+        (
+            |case, n| case.channel(n).applier_error = Some((1062, "dup".into())),
+            "its SQL thread is not running",
+        ),
+        (
+            |case, n| case.channel(n).received = set(&format!("{PRIMARY}:1-11")),
+            "it has not applied its whole relay log",
+        ),
+        (|case, n| case.channel(n).receiver = Receiver::Connecting, "its IO thread is not running"),
+        (|case, n| case.channel(n).receiver = Receiver::Stopped, "its IO thread is not running"),
+        (|case, n| case.facts(n).channels.clear(), "it is not a replica"),
+        (|case, n| drop(case.sets.facts.remove(&id(n))), "it is unreachable"),
         (|case, n| case.member(n).source = Some(id(2)), "it is no direct replica of the primary"),
         (|case, n| case.member(n).channels = 2, "it is not in service, or has several sources"),
         (
@@ -153,9 +159,9 @@ fn each_rule_passes_a_replica_over() {
     }
 }
 
-/// One at most: the record refuses a second call until the first was settled and the primary heard since.
+/// A second canary is refused until the first one has finished and the primary has responded since.
 #[test]
-fn a_second_witness_is_refused_by_the_record() {
+fn a_second_canary_is_refused_until_the_first_has_finished() {
     let mut case = Case::new();
     let witness = |settled, answered| crate::core::structure::Witness {
         id: 9,
@@ -174,13 +180,13 @@ fn a_second_witness_is_refused_by_the_record() {
         let refused = case.state.witness_allowed(cluster, 3_600_000);
         assert_eq!(refused.is_none(), allowed, "settled {settled}, answered {answered}: {refused:?}");
     }
-    // Nor before its pause is over.
+    // It is also refused until `witness_pause_ms` has passed.
     let cluster = &case.state.clusters[&ClusterId("c".into())];
     assert!(case.state.witness_allowed(cluster, case.state.policy.witness_pause_ms - 1).is_some());
 }
 
 #[test]
-fn where_nobody_could_be_promoted_nobody_is_asked() {
+fn no_canary_is_chosen_if_no_server_could_be_promoted() {
     let mut case = Case::new();
     for n in 2..=4 {
         case.facts(n).log_bin = false;
