@@ -32,8 +32,9 @@ const MOVED_AFTER_MS: u64 = 10_000;
 const LISTED_MAX: usize = 1_000;
 /// The longest error text of a server that is kept.
 const ERROR_MAX: usize = 200;
-/// The words by which the alert about a failing `datacenter_query` is recognised among the events.
-const QUERY_FAILED: &str = "does not say where it stands (policy datacenter_query)";
+/// The text by which the alert about a failing `datacenter_query` is recognised in the audit log. Earlier
+/// releases wrote it too, so it must not change.
+const QUERY_ALERT_MARKER: &str = "(policy datacenter_query)";
 
 fn update(cx: &Context<'_>, members: Vec<Member>, why: String) -> Task {
     let (cluster, generation) = (cx.cluster.id.clone(), cx.cluster.generation);
@@ -43,7 +44,7 @@ fn update(cx: &Context<'_>, members: Vec<Member>, why: String) -> Task {
 /// Returns the identity of the other server that answered the last probe at a member's address.
 fn stranger<'a>(cx: &Context<'a>, member: &Member) -> Option<&'a String> {
     match &cx.observation(&member.server)?.last_attempt {
-        // An observation from before an operator confirmed that very server no longer counts.
+        // An observation from before an operator confirmed that same server no longer counts.
         Some((_, AttemptEnd::WrongIdentity { seen })) if *seen != member.identity.to_string() => Some(seen),
         _ => None,
     }
@@ -61,7 +62,7 @@ pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
     let differs = |member: &Member| {
         let now = match (cx.fresh.get(&member.server), stranger(cx, member)) {
             (Some(facts), _) => as_observed(cx, member, facts),
-            // A MariaDB server is read first: it may be the same one with another network card.
+            // A MariaDB server is read first: it may be the same server with another network card.
             (None, Some(seen)) if cluster.flavor == Flavor::MySql => set_aside(cx, member, seen)?,
             (None, _) => return None,
         };
@@ -94,14 +95,17 @@ fn as_observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Member
 fn describe(cluster: &Cluster, before: &Member, now: &Member) -> String {
     let name = |source: &Option<ServerId>| {
         let address = source.as_ref().and_then(|s| cluster.members.get(s)).map(|m| m.address.to_string());
-        address.unwrap_or_else(|| "nobody in the cluster".into())
+        address.unwrap_or_else(|| "no member of the cluster".into())
     };
     let address = &now.address;
-    if before.state != now.state {
-        return format!("ANOTHER SERVER answers at {address}: {:?}", now.state);
+    if let (true, MemberState::Changed { what }) = (before.state != now.state, &now.state) {
+        return format!("a different server now runs at {address} ({what})");
     }
     if before.identity != now.identity {
-        return format!("{address} is known by what it holds: {}, before {}", now.identity, before.identity);
+        return format!(
+            "{address} was recognised by its data; its identity is now {} (before: {})",
+            now.identity, before.identity
+        );
     }
     if before.source != now.source {
         return format!("{address} replicates from {} (before: {})", name(&now.source), name(&before.source));
@@ -125,7 +129,8 @@ pub(super) fn other_identity(cx: &Context<'_>) -> Vec<Finding> {
     cx.cluster.members.values().filter(|_| cx.cluster.flavor == Flavor::MariaDb).filter_map(finding).collect()
 }
 
-/// Binds the member to its new identity if its data shows that it is the same server. Otherwise sets it aside.
+/// Binds the member to its new identity if its data shows that it is the same server. Otherwise marks it as
+/// changed.
 pub(super) fn recognise(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
     let member = cx.cluster.members.get(&ServerId(subject.to_owned()))?;
     let facts = response.facts_at(&member.address)?.as_ref().ok();
@@ -138,7 +143,7 @@ pub(super) fn recognise(cx: &Context<'_>, subject: &str, response: Response) -> 
     };
     match now {
         Some(now) => Some(update(cx, vec![now.clone()], describe(cx.cluster, member, &now))),
-        None => facts.map(|_| Task::Fail(format!("another server answers at {}", member.address))),
+        None => facts.map(|_| Task::Fail(format!("a different server now runs at {}", member.address))),
     }
 }
 
@@ -183,9 +188,10 @@ fn all_listed<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Listed<'a>> {
 }
 
 fn is_away(cx: &Context<'_>, member: &Member) -> bool {
-    cx.observation(&member.server).is_some_and(|seen| {
-        let has_failed = seen.last_attempt.as_ref().is_some_and(|(_, end)| *end != AttemptEnd::Answered);
-        let since_ms = seen.answered_ms.or(seen.watched_since_ms);
+    cx.observation(&member.server).is_some_and(|observation| {
+        let has_failed =
+            observation.last_attempt.as_ref().is_some_and(|(_, end)| *end != AttemptEnd::Answered);
+        let since_ms = observation.answered_ms.or(observation.watched_since_ms);
         has_failed && since_ms.is_some_and(|at_ms| cx.view.now_ms.saturating_sub(at_ms) >= MOVED_AFTER_MS)
     })
 }
@@ -235,7 +241,10 @@ fn newcomer(
 ) -> Result<Task, String> {
     let Listed { entry, address, source, source_facts, .. } = listed;
     if !is_listed(entry, facts) {
-        return Err(format!("{} answers there, and server_id {} is listed", facts.identity, entry.server_id));
+        return Err(format!(
+            "the server there is {}, but its source lists server_id {}",
+            facts.identity, entry.server_id
+        ));
     }
     // A marker that came by replication says nothing about the replica.
     let replicated = source_facts.claims.as_deref().unwrap_or_default();
@@ -267,7 +276,7 @@ pub(super) fn datacenters(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(task.clone()).version(task).every(cx.policy.inventory_interval_ms)]
 }
 
-/// Records the answers that are new. A server that does not answer keeps its last datacenter.
+/// Records the datacenters that have changed. A server that does not respond keeps its last datacenter.
 pub(super) fn record_datacenters(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
     let Response::Rows(rows) = response else { return None };
     let (mut sites, mut failure) = (BTreeMap::new(), None);
@@ -284,8 +293,10 @@ pub(super) fn record_datacenters(cx: &Context<'_>, _subject: &str, response: Res
     }
     // A wrong query fails on every server, so there is one alert for each change of the policy.
     let mut since_policy = cx.state.audit.iter().rev().take_while(|entry| entry.kind != EventKind::Policy);
-    let (address, why) = failure.filter(|_| !since_policy.any(|entry| entry.text.contains(QUERY_FAILED)))?;
-    let text = format!("{address} {QUERY_FAILED}: {}", tame(&why, ERROR_MAX));
+    let (address, why) =
+        failure.filter(|_| !since_policy.any(|entry| entry.text.contains(QUERY_ALERT_MARKER)))?;
+    let text =
+        format!("{address} did not report its datacenter {QUERY_ALERT_MARKER}: {}", tame(&why, ERROR_MAX));
     Some(Task::Propose(Change::Note {
         kind: EventKind::Alert,
         cluster: None,

@@ -74,9 +74,9 @@ impl Memory {
             Outcome::Failed(why) => {
                 attempt.back_off(pacing, now_ms);
                 let is_first = !std::mem::replace(&mut attempt.has_failed, true);
-                let is_news =
+                let is_new =
                     is_first && attempt.reported.len() < CAUSES_MAX && attempt.reported.insert(why.clone());
-                return is_news.then(|| Failure {
+                return is_new.then(|| Failure {
                     report: pacing.report,
                     text: format!("cannot {}: {why}", pacing.name),
                 });
@@ -192,9 +192,9 @@ impl History {
         let is_down = |server: &&ServerId| last_attempt(server).is_some_and(|(_, end)| is_unreachable(end));
         let unreachable: BTreeSet<ServerId> = cluster.members.keys().filter(is_down).cloned().collect();
         let primary = cluster.primary.as_ref().and_then(|primary| view.observations.get(primary));
-        let is_writable = primary.is_some_and(|seen| {
-            matches!(seen.last_attempt, Some((_, AttemptEnd::Answered)))
-                && seen.facts.as_ref().is_some_and(|facts| facts.writable())
+        let is_writable = primary.is_some_and(|observation| {
+            matches!(observation.last_attempt, Some((_, AttemptEnd::Answered)))
+                && observation.facts.as_ref().is_some_and(|facts| facts.writable())
         });
         if is_writable {
             // Down at two passes in a row: the primary has answered in between.

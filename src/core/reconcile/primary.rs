@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// Finds the primary of a cluster that was adopted without one: the only writable member that replicates from nobody.
+/// Finds the primary of a cluster that was adopted without one: the only writable member that has no source.
 pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
     let cluster = cx.cluster;
     if cluster.primary.is_some() || cx.fresh.len() != cluster.members.len() {
@@ -85,8 +85,8 @@ fn lost_its_read_only(cx: &Context<'_>, facts: &ServerFacts) -> bool {
         && cx.cluster.primary_run().is_some_and(|run| has_restarted(run, facts))
 }
 
-/// Finds that the primary restarted or that its `read_only` changed. The record tells a restart from an operator's decision,
-/// also for the next leader.
+/// Finds that the primary restarted or that its `read_only` changed. The record lets this leader and the next
+/// one distinguish a restart from an operator's decision.
 pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
     let Some((_, facts)) = cx.primary().filter(|_| cx.state.feature_level >= DESIRED_STATE_LEVEL) else {
         return Vec::new();
@@ -115,7 +115,7 @@ pub(super) fn keep_read_only(cx: &Context<'_>) -> Vec<Finding> {
     let found = cx.desired().and(cx.primary()).filter(|(_, facts)| lost_its_read_only(cx, facts));
     let finding = |(primary, _): (&Member, _)| {
         let description =
-            format!("make {} read-only again after its restart, as an operator asked", primary.address);
+            format!("make {} read-only again after its restart, as an operator requested", primary.address);
         let jobs = vec![job(&primary.server, Chore::ReadOnly { on: true })];
         Finding::new(cx.repair_with(jobs, description, Vec::new())).version(cx.situation())
     };
@@ -187,7 +187,8 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
             "{name} lost transactions in its restart ({lost}). Promote a replica: quorate failover --waive verdict"
         ));
     }
-    // Without durable commits the primary may have lost a write that only an acker which went down with it holds.
+    // Without durable commits, the primary may have lost a write that now exists only on an acker which went
+    // down with it.
     let is_durable = facts.durability == Some((1, 1));
     let may_hold_more = |server: &&ServerId| {
         !cx.fresh.contains_key(*server) && !cx.history.down_before_primary.contains(*server)
@@ -196,6 +197,7 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
     let acker =
         cx.cluster.members.get(acker).map_or_else(|| acker.to_string(), |member| member.address.to_string());
     Some(format!(
-        "{name} does not sync each commit to disk, and {acker}, which cannot be reached, may hold a write that it lost"
+        "{name} may have lost a write in its restart: it does not sync each commit to disk, and \
+         {acker}, which may hold a write that it lost, is unreachable"
     ))
 }

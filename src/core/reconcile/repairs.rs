@@ -30,7 +30,7 @@ use crate::{
 const ACKER_COUNT_CODES: [Code; 3] =
     [Code::LockedSemiSyncPrimary, Code::PrimaryWithTooFewAckers, Code::PrimaryWithTooManyAckers];
 
-/// Finds replicas that the last change of the primary left behind. Each gets a standing order.
+/// Finds replicas that the last change of the primary left behind. Each gets a rejoin task.
 pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |change: Change| {
         let Change::IssueOrder { cluster, server, .. } = &change else { return None };
@@ -41,7 +41,8 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
     place::left_behind(cx.state).into_iter().filter_map(finding).collect()
 }
 
-/// Finds fenced servers under a standing order. Each is compared with the primary, then rejoined or quarantined.
+/// Finds fenced servers that have a rejoin task. Each is compared with the primary, then rejoined or
+/// quarantined.
 pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
     let Some(primary) = cx.cluster.primary_member() else { return Vec::new() };
     let is_due = |order: &&StandingOrder| {
@@ -83,16 +84,16 @@ pub(super) fn move_replicas(cx: &Context<'_>, _subject: &str, response: Response
     if dead.is_empty() {
         return None;
     }
-    let fleet = cx.fleet();
-    let found = rescue::plan(&fleet, &dead, |address| cx.state.datacenter_of(address));
-    let plan = match arrange::plan(&fleet, &found.edges) {
+    let topology = cx.fleet();
+    let found = rescue::plan(&topology, &dead, |address| cx.state.datacenter_of(address));
+    let plan = match arrange::plan(&topology, &found.edges) {
         Ok(plan) if plan.stages.is_empty() => {
             return (!found.left.is_empty()).then(|| Task::Fail(found.left.join("; ")));
         }
         Ok(plan) => plan,
         Err(refusal) => return Some(Task::Fail(refusal.to_string())),
     };
-    let names: Vec<String> = dead.iter().map(|server| fleet.name(server)).collect();
+    let names: Vec<String> = dead.iter().map(|server| topology.name(server)).collect();
     let replicas = if found.edges.len() == 1 { "its replica" } else { "the replicas" };
     let description = format!("{} is dead: give {replicas} another source", names.join(", "));
     Some(StartOperation { drained: dead, ..cx.repair((plan, description), agreed) }.into())
@@ -159,10 +160,10 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds replicas that their binlog server has stopped feeding. They keep their source, so no majority is needed.
 pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(server, source): &(ServerId, ServerId)| {
-        let fleet = cx.fleet();
-        let (plan, restart) = chores::plan(cx.state, &fleet, server, &Want::Restart).ok()?;
-        let description = format!("{restart}: binlog server {} sends it nothing", fleet.name(source));
-        Some(Finding::new(cx.repair((plan, description), Vec::new()).into()).about(fleet.name(server)))
+        let topology = cx.fleet();
+        let (plan, restart) = chores::plan(cx.state, &topology, server, &Want::Restart).ok()?;
+        let description = format!("{restart}: binlog server {} sends it nothing", topology.name(source));
+        Some(Finding::new(cx.repair((plan, description), Vec::new()).into()).about(topology.name(server)))
     };
     cx.history.starved.iter().filter_map(finding).collect()
 }

@@ -54,11 +54,11 @@ pub enum Report {
 pub(super) struct Pacing {
     /// What the rule does. It completes the sentence "cannot ...".
     pub name: &'static str,
-    /// How long the rule must have applied before it acts.
+    /// How long the rule's condition must have persisted before the rule acts.
     pub lasts_ms: u64,
     /// The delay after the first attempt, which doubles with each further one, and the longest delay.
     pub backoff_ms: (u64, u64),
-    /// The delay after a reading that showed that the time to act has not come.
+    /// The delay after a reading which showed that there is nothing to do yet.
     pub recheck_ms: u64,
     /// How many subjects of one cluster are worked on at a time.
     pub at_once: usize,
@@ -100,7 +100,7 @@ impl Pacing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Gate {
     Always,
-    /// The rule rests while recoveries are disabled or the cluster is in maintenance.
+    /// The rule does not run while recoveries are disabled or the cluster is in maintenance.
     Repairs,
 }
 
@@ -153,7 +153,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing::record("look for an unknown semi-sync replica").backoff(500, 30_000),
         ackers_record::search,
     ),
-    // Servers that a recovery left aside.
+    // Servers that a recovery left behind or fenced.
     Rule::always(Pacing::record("order a replica to follow the new primary"), repairs::left_behind),
     Rule::always(
         Pacing { report: Report::Warning, ..Pacing::repair("rejoin a server").backoff(2_000, 8_000) },
@@ -197,7 +197,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::always(Pacing::record("record the primary's run"), primary::record_run),
     Rule::always(Pacing::record("record how servers start"), starts::record),
     Rule::always(Pacing::record("adopt a primary"), primary::adopt),
-    // After this long, all facts that the finding rests on were read since it began.
+    // After this long, all facts behind the finding were read since it first appeared.
     Rule::always(
         Pacing::record("follow a primary that was changed by hand").after(FRESH_MS),
         primary::follow,

@@ -1,4 +1,4 @@
-//! Keeps semi-sync as the desired state has it.
+//! Keeps the semi-sync settings in line with the desired state.
 
 use super::{
     context::{Context, job},
@@ -28,7 +28,7 @@ use crate::{
 
 /// Returns whether the source side was already enabled when the leader first read the server's current run.
 fn started_with_source_side(cx: &Context<'_>, server: &ServerId) -> bool {
-    cx.observation(server).and_then(|seen| seen.boot).is_some_and(|boot| boot.semi_sync_source)
+    cx.observation(server).and_then(|observation| observation.boot).is_some_and(|boot| boot.semi_sync_source)
 }
 
 /// Finds settings that were made by hand and that add protection, or that the cluster was discovered with. They become the
@@ -44,7 +44,10 @@ pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
     };
     if is_adopted && observed.acks().is_some() && observed != before.semi_sync {
         after.semi_sync = observed;
-        why.push(format!("semi-sync is {observed} on {}; Quorate keeps it so from now on", primary.address));
+        why.push(format!(
+            "semi-sync is {observed} on {}; Quorate maintains this setting from now on",
+            primary.address
+        ));
     }
     if after.semi_sync.acks().is_some() {
         adopt_ackers(cx, &mut after);
@@ -83,8 +86,10 @@ fn adopt_ackers(cx: &Context<'_>, desired: &mut Desired) {
         if is_enabled || cx.is_primary(server) && policy == Ackers::Enough {
             desired.ackers.entry(server.clone()).or_insert(true);
         }
-        let started_enabled =
-            cx.observation(server).and_then(|seen| seen.boot).is_some_and(|boot| boot.semi_sync_replica);
+        let started_enabled = cx
+            .observation(server)
+            .and_then(|observation| observation.boot)
+            .is_some_and(|boot| boot.semi_sync_replica);
         if policy == Ackers::AsTheyAre
             && started_enabled
             && !is_enabled
@@ -103,7 +108,7 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
     if goal.is_met_by(&facts.semi_sync) {
         return Vec::new();
     }
-    let chore = match goal {
+    let command = match goal {
         SemiSyncGoal::On { acks } => Chore::WaitForAcks { acks },
         SemiSyncGoal::BestEffort { acks, timeout_ms } => Chore::WaitForAcksBestEffort { acks, timeout_ms },
         SemiSyncGoal::Off if started_with_source_side(cx, &primary.server) => Chore::WaitForAcks { acks: 0 },
@@ -113,17 +118,17 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
     // return only when that makes no commit hang.
     let is_still_protected =
         !facts.writable() && matches!(cx.cluster.durability, Durability::SemiSync { .. });
-    let fleet = cx.fleet();
-    let connected = Connected::of(cx.state, &fleet).acknowledging.into_iter();
-    let ready = connected.filter(|seat| {
-        cx.fresh.contains_key(&seat.member.server) && enough::is_dependable(cx.state, &fleet, seat)
+    let topology = cx.fleet();
+    let connected = Connected::of(cx.state, &topology).acknowledging.into_iter();
+    let ready = connected.filter(|replica| {
+        cx.fresh.contains_key(&replica.member.server) && enough::is_dependable(cx.state, &topology, replica)
     });
     if !is_still_protected && ready.count() < goal.acks().unwrap_or(0) as usize {
         return Vec::new();
     }
     let description = format!("set semi-sync on {} back to {goal}", primary.address);
     vec![
-        Finding::new(cx.repair_with(vec![job(&primary.server, chore)], description, Vec::new()))
+        Finding::new(cx.repair_with(vec![job(&primary.server, command)], description, Vec::new()))
             .version(cx.situation()),
     ]
 }
@@ -131,17 +136,17 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds replicas that should acknowledge and do not, or the reverse. The number of ackers that a primary lacks because of a
 /// failure is repaired by another rule, with the agreement of a majority.
 pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
-    let (Some(desired), Some((_, of_primary))) = (cx.desired(), cx.primary()) else { return Vec::new() };
+    let (Some(desired), Some((_, primary_facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
     let Some(acks) = desired.semi_sync.acks() else { return Vec::new() };
-    let (fleet, policy) = (cx.fleet(), cx.policy.semi_sync_ackers);
-    let Connected { mut acknowledging, mut silent } = Connected::of(cx.state, &fleet);
-    for seats in [&mut acknowledging, &mut silent] {
-        seats.retain(|seat| cx.fresh.contains_key(&seat.member.server));
+    let (topology, policy) = (cx.fleet(), cx.policy.semi_sync_ackers);
+    let Connected { mut acknowledging, mut silent } = Connected::of(cx.state, &topology);
+    for replicas in [&mut acknowledging, &mut silent] {
+        replicas.retain(|replica| cx.fresh.contains_key(&replica.member.server));
     }
-    let wanted = |seat: &Seat<'_>| desired.ackers.get(&seat.member.server).copied();
-    let is_restored = |seat: &&Seat<'_>| {
-        let boot = cx.observation(&seat.member.server).and_then(|seen| seen.boot);
-        wanted(seat) == Some(true)
+    let wanted = |replica: &Seat<'_>| desired.ackers.get(&replica.member.server).copied();
+    let is_restored = |replica: &&Seat<'_>| {
+        let boot = cx.observation(&replica.member.server).and_then(|observation| observation.boot);
+        wanted(replica) == Some(true)
             && match policy {
                 Ackers::Enough => true,
                 Ackers::AsTheyAre => boot.is_some_and(|boot| !boot.semi_sync_replica),
@@ -149,40 +154,40 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
             }
     };
     let (mut on, spare): (Vec<&Seat<'_>>, Vec<&Seat<'_>>) = silent.into_iter().partition(is_restored);
-    let is_dependable = |seat: &&&Seat<'_>| enough::is_dependable(cx.state, &fleet, seat);
+    let is_dependable = |replica: &&&Seat<'_>| enough::is_dependable(cx.state, &topology, replica);
     let dependable = acknowledging.iter().chain(&on).filter(is_dependable).count();
-    let has_downtime = acknowledging.iter().any(|seat| cx.state.downtimes.contains_key(&seat.member.server));
-    if policy != Ackers::AsTheyAre && (has_downtime || !desired.semi_sync.is_met_by(&of_primary.semi_sync)) {
+    let has_downtime =
+        acknowledging.iter().any(|replica| cx.state.downtimes.contains_key(&replica.member.server));
+    if policy != Ackers::AsTheyAre && (has_downtime || !desired.semi_sync.is_met_by(&primary_facts.semi_sync))
+    {
         let spare = spare
             .iter()
             .filter(is_dependable)
-            .filter(|seat| seat.member.channels <= 1 && wanted(seat) != Some(false));
+            .filter(|replica| replica.member.channels <= 1 && wanted(replica) != Some(false));
         on.extend(spare.take((acks as usize).saturating_sub(dependable)));
     }
     let (off, kept): (Vec<&Seat<'_>>, Vec<&Seat<'_>>) =
-        acknowledging.iter().partition(|seat| wanted(seat) == Some(false));
-    let (seats, switch) = match on.is_empty() {
+        acknowledging.iter().partition(|replica| wanted(replica) == Some(false));
+    let (replicas, switch) = match on.is_empty() {
         false => (on, true),
         true if !off.is_empty() && kept.iter().filter(is_dependable).count() >= acks as usize => (off, false),
         true => return Vec::new(),
     };
-    let names: Vec<String> = seats.iter().map(|seat| seat.member.address.to_string()).collect();
+    let names: Vec<String> = replicas.iter().map(|replica| replica.member.address.to_string()).collect();
     let verb = if switch { "enable" } else { "disable" };
-    let description = format!(
-        "{verb} the replica side of semi-sync on {}, as the cluster should have it",
-        names.join(", ")
-    );
-    let jobs: Vec<Job> = seats.into_iter().map(|seat| enough::acknowledge(seat, switch)).collect();
+    let description =
+        format!("{verb} the replica side of semi-sync on {} to match the desired state", names.join(", "));
+    let jobs: Vec<Job> = replicas.into_iter().map(|replica| enough::acknowledge(replica, switch)).collect();
     let mut task = cx.repair_with(jobs, description, Vec::new());
     if let (false, Task::Propose(Change::StartOperation(start))) = (switch, &mut task) {
         // No other operation may take the remaining ackers away at the same time.
-        start.through = kept.iter().map(|seat| seat.member.server.clone()).collect();
+        start.through = kept.iter().map(|replica| replica.member.server.clone()).collect();
     }
     vec![Finding::new(task).version((cx.situation(), names))]
 }
 
-/// Finds read-only replicas whose own source side makes the applier wait for acknowledgements that nobody gives. A writable
-/// one is fenced first, which releases its applier too.
+/// Finds read-only replicas whose own source side makes the applier wait for acknowledgements that no server
+/// gives. A writable replica is fenced first, which releases its applier too.
 pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
     if cx.state.feature_level < DESIRED_STATE_LEVEL || !cx.view.is_settled() || cx.cluster.primary.is_none() {
         return Vec::new();
@@ -222,13 +227,14 @@ pub(super) fn waiting_commits(cx: &Context<'_>) -> Vec<Finding> {
     if semi.source_waiting.unwrap_or(0) == 0 || semi.source_clients < Some(acks) {
         return Vec::new();
     }
-    let (fleet, position) = (cx.fleet(), facts.executed.position());
-    let connected = Connected::of(cx.state, &fleet).acknowledging.into_iter();
-    let recorded = connected.filter(|seat| {
+    let (topology, position) = (cx.fleet(), facts.executed.position());
+    let connected = Connected::of(cx.state, &topology).acknowledging.into_iter();
+    let recorded = connected.filter(|replica| {
         !matches!(cx.cluster.durability, Durability::SemiSync { .. })
-            || cx.cluster.durability.ackers().contains(&seat.member.server)
+            || cx.cluster.durability.ackers().contains(&replica.member.server)
     });
-    let held = recorded.filter_map(|seat| cx.fresh.get(&seat.member.server)).map(|facts| facts.in_hand());
+    let held =
+        recorded.filter_map(|replica| cx.fresh.get(&replica.member.server)).map(|facts| facts.in_hand());
     let held: Vec<GtidSet> = held.filter(|held| held.contains(&position)).collect();
     if held.len() < acks as usize {
         return Vec::new();

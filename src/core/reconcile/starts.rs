@@ -50,8 +50,8 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
 }
 
 fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<ServerStart> {
-    let seen = cx.observation(&member.server)?;
-    let boot = seen.boot?;
+    let observation = cx.observation(&member.server)?;
+    let boot = observation.boot?;
     let first = ServerStart { started_at_s: boot.started_at_s, ..ServerStart::default() };
     let mut start = cx.cluster.starts.servers.get(&member.server).copied().unwrap_or(first);
     if !is_same_start(start.started_at_s, boot.started_at_s) {
@@ -60,7 +60,7 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
             (start.read_only, start.ignores_persisted) = (Some(read_only), start.persisted && !read_only);
         }
     }
-    if let Some(access) = &seen.access {
+    if let Some(access) = &observation.access {
         start.persisted = access.persisted("read_only") == Some("ON")
             && access.setting("persisted_globals_load") != Some("OFF");
         start.read_only = start.read_only.or(access.is_configured_read_only().then_some(true));

@@ -10,7 +10,8 @@ mod world;
 use self::world::World;
 use super::rules::{CLUSTER_RULES, GROUP_RULES};
 
-/// What happened, and a part of the task that the rule ends with. [`NOTHING`] means that the rule must not act.
+/// A test case: its title, the change to the cluster, and text that the rule's final task must contain.
+/// [`NOTHING`] means that the rule must not act.
 type Case = (&'static str, fn(&mut World), &'static str);
 /// The name of a rule, and its cases.
 type Table = (&'static str, &'static [Case]);
@@ -38,7 +39,7 @@ fn each_rule_acts_as_its_table_says() {
 }
 
 #[test]
-fn each_rule_has_a_case_in_which_it_acts_and_rests_on_a_healthy_cluster() {
+fn each_rule_has_a_case_in_which_it_acts_and_is_idle_on_a_healthy_cluster() {
     let names = CLUSTER_RULES
         .iter()
         .map(|rule| rule.pacing.name)
