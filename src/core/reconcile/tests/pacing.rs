@@ -12,7 +12,7 @@ fn attempts(world: &mut World, rule: &str, for_ms: u64, outcome: Option<Outcome>
     let (mut memory, mut times, mut reports) = (Memory::default(), Vec::new(), 0);
     for elapsed_ms in (0..for_ms).step_by(100) {
         let now_ms = NOW_MS + elapsed_ms;
-        world.observations.values_mut().for_each(|seen| seen.answered_ms = Some(now_ms));
+        world.observations.values_mut().for_each(|observation| observation.answered_ms = Some(now_ms));
         for intent in reconcile(&world.state, &world.view(now_ms), &mut memory) {
             if intent.key.rule == rule {
                 times.push(elapsed_ms);
@@ -47,7 +47,7 @@ fn a_refused_repair_backs_off_and_is_reported_once() {
 fn another_cause_is_reported_once_the_situation_has_changed() {
     let (mut world, mut memory) = (without_semi_sync(), Memory::default());
     let mut fail = |world: &mut World, now_ms: u64, why: &str| {
-        world.observations.values_mut().for_each(|seen| seen.answered_ms = Some(now_ms));
+        world.observations.values_mut().for_each(|observation| observation.answered_ms = Some(now_ms));
         let intents = reconcile(&world.state, &world.view(now_ms), &mut memory);
         let intent = intents.iter().find(|intent| intent.key.rule == RESTORE).unwrap();
         memory.finish(&intent.key, Outcome::Failed(why.into()), now_ms).is_some()

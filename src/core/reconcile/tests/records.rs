@@ -46,18 +46,18 @@ fn lost_datacenter(w: &mut World) {
 pub const TABLES: &[Table] = &[
     ("adopt a primary", &[
         ("one server is writable", |w| w.cluster().primary = None, "SetPrimary"),
-        ("a member does not answer", |w| { w.cluster().primary = None; w.kill(3); }, NOTHING),
+        ("a member is unreachable", |w| { w.cluster().primary = None; w.kill(3); }, NOTHING),
     ]),
     ("follow a primary that was changed by hand", &[
         ("all members agree", promoted_by_hand, "FollowPrimary"),
-        ("the old one follows nobody, and has a replica", |w| { promoted_by_hand(w); w.follow(3, 1); w.facts(1).channels.clear(); }, NOTHING),
+        ("the old primary has no source, and still has a replica", |w| { promoted_by_hand(w); w.follow(3, 1); w.facts(1).channels.clear(); }, NOTHING),
     ]),
     ("report an unclear primary", &[("two are writable", |w| { promoted_by_hand(w); w.set_read_only(1, false); w.facts(1).channels.clear(); }, "Alert")]),
     ("record changed members", &[
         ("a replica was moved by hand", |w| w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)], "db3:3306 replicates from db2:3306"),
         ("the probe began before the last switchover ended", |w| { w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)]; w.seen(3).asked_ms = Some(9); }, NOTHING),
         ("another server answers", |w| stranger(w, "mysql server_id 77".into()), "Changed"),
-        ("that very server was confirmed since", |w| stranger(w, samples::identity(Flavor::MySql, 2).to_string()), NOTHING),
+        ("that same server was confirmed since", |w| stranger(w, samples::identity(Flavor::MySql, 2).to_string()), NOTHING),
     ]),
     ("recognise a server", &[("another MariaDB server answers", |w| {
         w.cluster().flavor = Flavor::MariaDb;
@@ -75,9 +75,9 @@ pub const TABLES: &[Table] = &[
         ("the query is wrong", |w| w.state.policy.datacenter_query = Some("SELCT".into()), "syntax error"),
     ]),
     ("raise the feature level", &[
-        ("one voter understands less", |w| { w.state.feature_level = 1; w.levels.insert(2, 7); }, "level: 7"),
-        ("one voter does not answer", |w| { w.state.feature_level = 1; w.levels.remove(&2); }, "Fail"),
-        ("a node without a vote understands less", |w| { w.state.feature_level = 6; w.levels.extend([(3, 7), (9, 1)]); }, "level: 7"),
+        ("one voter supports a lower level", |w| { w.state.feature_level = 1; w.levels.insert(2, 7); }, "level: 7"),
+        ("one voter is unreachable", |w| { w.state.feature_level = 1; w.levels.remove(&2); }, "Fail"),
+        ("a non-voter supports a lower level", |w| { w.state.feature_level = 6; w.levels.extend([(3, 7), (9, 1)]); }, "level: 7"),
     ]),
     ("give the group an id", &[("it has none", |w| w.state.group_id = None, "UpdateMembers")]),
     ("let expiries take effect", &[("a downtime is over", |w| w.downtime(2), "Tick")]),

@@ -61,7 +61,7 @@ pub const TABLES: &[Table] = &[
         ("recoveries are disabled", |w| { dead_source(w); w.state.recoveries_switch.enabled = false; }, NOTHING),
     ]),
     ("restore the co-primary pair", &[
-        ("the two changed places", paired, "pair db1:3306 with db2:3306"),
+        ("the two swapped roles", paired, "pair db1:3306 with db2:3306"),
         ("the pair is intact", |w| { paired(w); w.follow(1, 2); }, NOTHING),
         ("the co-primary is down", |w| { paired(w); w.kill(2); }, NOTHING),
         ("the co-primary has errant transactions", |w| { paired(w); w.facts(2).executed = samples::set(&format!("{}:1", id(2))); }, "Fail"),

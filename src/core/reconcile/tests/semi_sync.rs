@@ -22,7 +22,7 @@ use crate::{
 
 const MAY_PERSIST: &str = "SYSTEM_VARIABLES_ADMIN, PERSIST_RO_VARIABLES_ADMIN";
 
-/// Server 3 was moved below server 2, and the primary counts it no longer.
+/// Server 3 was moved below server 2, and the primary no longer counts it.
 fn moved_away(w: &mut World) {
     w.follow(3, 2);
     w.semi(1).source_clients = Some(1);
@@ -156,13 +156,13 @@ pub const TABLES: &[Table] = &[
         ("it is in downtime", |w| { crashed(w); w.downtime(1); }, NOTHING),
         ("policy forbids it", |w| { crashed(w); w.state.policy.reopen_restarted_primary = false; }, NOTHING),
         ("an operator set it read-only", |w| { crashed(w); set_mode(w, WriteMode::SetReadOnly); }, NOTHING),
-        ("but policy opens it anyway", |w| {
+        ("but policy makes it writable anyway", |w| {
             crashed(w); set_mode(w, WriteMode::SetReadOnly);
             w.state.policy.on_read_only_primary = OnReadOnlyPrimary::Open;
         }, "ReadOnly { on: false }"),
         ("a replica holds more", |w| { crashed(w); w.facts(2).executed = written(11); }, "lost transactions"),
         ("another server is writable", |w| { crashed(w); w.set_read_only(2, false); }, "db2:3306 is writable"),
-        ("an acker fell with a primary that does not sync", |w| { crashed(w); w.kill(3); w.facts(1).durability = Some((0, 2)); }, "may hold a write"),
+        ("an acker went down with a primary that does not sync", |w| { crashed(w); w.kill(3); w.facts(1).durability = Some((0, 2)); }, "may hold a write"),
         ("the acker was down before", |w| {
             crashed(w); w.kill(3); w.facts(1).durability = Some((0, 2));
             w.history.down_before_primary.insert(id(3));

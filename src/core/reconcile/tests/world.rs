@@ -46,7 +46,7 @@ pub struct World {
     pub history: History,
     /// The problems that nodes 2 and 3 report.
     pub others_see: Ailing,
-    /// Servers that answer a reading and are not members.
+    /// Servers that can be read and are not members.
     pub outsiders: BTreeMap<Address, ServerFacts>,
     /// The feature levels that nodes 2 and 3 report.
     pub levels: BTreeMap<u64, u32>,
@@ -106,7 +106,7 @@ impl World {
             executed: written(10),
             ..samples::facts(Flavor::MySql, n)
         };
-        let seen = Observation {
+        let observation = Observation {
             watched_since_ms: Some(0),
             answered_ms: Some(NOW_MS),
             last_attempt: Some((NOW_MS, AttemptEnd::Answered)),
@@ -115,7 +115,7 @@ impl World {
             facts: Some(Arc::new(facts)),
             ..Observation::default()
         };
-        self.observations.insert(id(n), seen);
+        self.observations.insert(id(n), observation);
         self.cluster().members.insert(id(n), samples::member(Flavor::MySql, n));
         self.cluster()
             .starts
@@ -161,7 +161,7 @@ impl World {
         (self.semi(n).source_enabled, self.semi(n).source_status) = (Some(on), Some(on));
     }
 
-    /// Switches a replica's acknowledgements off, and lets the primary count it no longer.
+    /// Switches a replica's acknowledgements off, and removes it from the primary's count.
     pub fn silence(&mut self, n: u32) {
         (self.semi(n).replica_enabled, self.semi(n).replica_status) = (Some(false), Some(false));
         self.semi(1).source_clients = self.semi(1).source_clients.map(|clients| clients - 1);
