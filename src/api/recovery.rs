@@ -1,4 +1,4 @@
-//! Service `Recovery`: records, role changes, plans, explanations.
+//! The `Recovery` service: recovery records, failovers, switchovers, plans and explanations.
 
 use tonic::Status;
 
@@ -27,12 +27,10 @@ use crate::{
     proto::v1::{self as pb, acknowledge_request::Scope, recovery_client::RecoveryClient, recovery_server},
 };
 
-/// Most rules that one call waives: there are fewer.
+/// The maximum number of waivers in one call. It exceeds the number of rules.
 const WAIVERS_MAX: usize = 16;
 
-/// The service.
 pub struct Recovery {
-    /// Where its calls arrive.
     pub dispatcher: Dispatcher,
 }
 
@@ -114,7 +112,7 @@ async fn acknowledge(
     input: pb::AcknowledgeRequest,
 ) -> Result<pb::AcknowledgeResponse, Status> {
     let pb::AcknowledgeRequest { scope, comment, request_id, validate_only, by } = input;
-    check_words("comment", &comment, "say what was found, for those who come after")?;
+    check_words("comment", &comment, "describe what you found; it is kept in the audit log")?;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
         let scope = match scope {
@@ -123,7 +121,7 @@ async fn acknowledge(
             Some(Scope::Cluster(name)) => AckScope::Cluster(found(state.find_cluster(&name))?.id.clone()),
             Some(Scope::All(true)) => AckScope::All,
             Some(Scope::All(false)) => return Err(bad_field("all", "must be true where it is given")),
-            None => return Err(bad_field("scope", "name a recovery, a cluster, or all")),
+            None => return Err(bad_field("scope", "give a recovery, a cluster, or `all`")),
         };
         Ok(Change::Acknowledge { scope, comment })
     });
@@ -137,8 +135,8 @@ async fn failover(
 ) -> Result<pb::OperationResponse, Status> {
     let pb::FailoverRequest { cluster, to, waive, request_id, validate_only, by } = input;
     let waived = waivers(Kind::Forced, &waive)?;
-    let ask = Ask { kind: Kind::Forced, waived, kill_writers: false, cluster: &cluster, to: &to };
-    operate(dispatcher, ask, Mutation { request_id: &request_id, validate_only, by: &by }).await
+    let request = Ask { kind: Kind::Forced, waived, kill_writers: false, cluster: &cluster, to: &to };
+    operate(dispatcher, request, Mutation { request_id: &request_id, validate_only, by: &by }).await
 }
 
 async fn switchover(
@@ -147,8 +145,8 @@ async fn switchover(
 ) -> Result<pb::OperationResponse, Status> {
     let pb::SwitchoverRequest { cluster, to, kill_writers, waive, request_id, validate_only, by } = input;
     let waived = waivers(Kind::Switchover, &waive)?;
-    let ask = Ask { kind: Kind::Switchover, waived, kill_writers, cluster: &cluster, to: &to };
-    operate(dispatcher, ask, Mutation { request_id: &request_id, validate_only, by: &by }).await
+    let request = Ask { kind: Kind::Switchover, waived, kill_writers, cluster: &cluster, to: &to };
+    operate(dispatcher, request, Mutation { request_id: &request_id, validate_only, by: &by }).await
 }
 
 /// Converts the waivers of a request. A switchover takes the waiver for prepared XA transactions, and a failover all others.
@@ -157,7 +155,7 @@ fn waivers(kind: Kind, numbers: &[i32]) -> Result<Vec<Waiver>, Status> {
         return Err(bad_field("waive", format!("at most {WAIVERS_MAX} rules")));
     }
     let convert = |number: &i32| match (waiver_from(*number), kind == Kind::Switchover) {
-        (None, _) => Err(bad_field("waive", "an unknown rule")),
+        (None, _) => Err(bad_field("waive", "unknown rule")),
         (Some(Waiver::PreparedXa), false) => {
             Err(bad_field("waive", "only a switchover checks for prepared XA transactions"))
         }
@@ -169,7 +167,7 @@ fn waivers(kind: Kind, numbers: &[i32]) -> Result<Vec<Waiver>, Status> {
     numbers.iter().map(convert).collect()
 }
 
-/// A role change as the client words it.
+/// A failover or switchover request whose names have not been resolved yet.
 struct Ask<'a> {
     kind: Kind,
     waived: Vec<Waiver>,
@@ -198,14 +196,14 @@ async fn operate(
     Ok(started(record_of(&dispatcher, id)?))
 }
 
-/// What the nodes' verdicts have against it: a forced failover needs those of a majority, unless that is waived.
-async fn unproven(dispatcher: &Dispatcher, wish: &RoleChange) -> Result<Option<pb::Refusal>, Status> {
-    if wish.kind != Kind::Forced || wish.waived.contains(&Waiver::Verdict) {
+/// Returns the refusal of a forced failover that lacks a majority's verdicts, unless that rule is waived.
+async fn unproven(dispatcher: &Dispatcher, change: &RoleChange) -> Result<Option<pb::Refusal>, Status> {
+    if change.kind != Kind::Forced || change.waived.contains(&Waiver::Verdict) {
         return Ok(None);
     }
-    let dated_verdicts = dispatcher.backend.dated_verdicts(&wish.cluster).await;
+    let dated_verdicts = dispatcher.backend.dated_verdicts(&change.cluster).await;
     dispatcher.look(|state| {
-        let cluster = found(state.find_cluster(&wish.cluster.0))?;
+        let cluster = found(state.find_cluster(&change.cluster.0))?;
         Ok(no_verdict(state, cluster, &dated_verdicts).as_ref().map(as_message))
     })
 }
@@ -214,7 +212,8 @@ fn started(recovery: pb::RecoveryRecord) -> pb::OperationResponse {
     pb::OperationResponse { recovery: Some(recovery), plan: None }
 }
 
-/// Names resolved: the wished candidate must be another member of that very cluster.
+/// Resolves the names of a request. The requested candidate must be a member of the same cluster, and not its
+/// primary.
 fn wish(state: &State, ask: Ask<'_>) -> Result<RoleChange, Status> {
     let cluster = found(state.find_cluster(ask.cluster))?;
     let mut to: Option<ServerId> = None;
@@ -226,7 +225,7 @@ fn wish(state: &State, ask: Ask<'_>) -> Result<RoleChange, Status> {
             return Err(bad_field("to", why));
         }
         if cluster.primary.as_ref() == Some(&member.server) {
-            return Err(bad_field("to", format!("{} is the primary already", member.address)));
+            return Err(bad_field("to", format!("{} is already the primary", member.address)));
         }
         to = Some(member.server.clone());
     }
@@ -234,12 +233,12 @@ fn wish(state: &State, ask: Ask<'_>) -> Result<RoleChange, Status> {
     Ok(RoleChange { kind, cluster: cluster.id.clone(), to, waived, kill_writers })
 }
 
-async fn planned(dispatcher: &Dispatcher, wish: &RoleChange) -> Result<pb::Plan, Status> {
-    let view = dispatcher.backend.plan(wish).await?;
+async fn planned(dispatcher: &Dispatcher, change: &RoleChange) -> Result<pb::Plan, Status> {
+    let view = dispatcher.backend.plan(change).await?;
     let index = *dispatcher.backend.applied().borrow();
     dispatcher.look(|state| {
-        let cluster = found(state.find_cluster(&wish.cluster.0))?;
-        Ok(plan(cluster, wish.kind, &view, index))
+        let cluster = found(state.find_cluster(&change.cluster.0))?;
+        Ok(plan(cluster, change.kind, &view, index))
     })
 }
 
@@ -269,7 +268,8 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
         let members = whole(state, cluster, &live, &[], log_index).members;
         let (witnesses, agreement) = agreement(state, cluster, &dated_verdicts);
         let mut against = against(state, cluster);
-        // A failure that everybody sees, and nothing is done: whatever the leader said to that stands against it.
+        // If a majority agrees on a failure and no recovery is running, the leader's last refusal explains
+        // why.
         let refused = refused_last(state, &id).filter(|_| agreement.agreed && cluster.slot.is_none());
         against.extend(refused.filter(|last| against.iter().all(|known| known.reason != last.reason)));
         Ok(pb::ExplainResponse {
@@ -291,7 +291,7 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     })
 }
 
-/// What the leader refused last, unless it has begun a recovery since.
+/// Returns the leader's last refusal to start a recovery, unless it has started one since.
 fn refused_last(state: &State, cluster: &ClusterId) -> Option<pb::Refusal> {
     let of_start = |kind| matches!(kind, EventKind::RecoveryRefused | EventKind::RecoveryStarted);
     let last = state.audit.iter().rev().find(|e| e.cluster.as_ref() == Some(cluster) && of_start(e.kind))?;
@@ -314,16 +314,18 @@ fn orders(state: &State, cluster: &ClusterId) -> Vec<pb::StandingOrder> {
             recovery: order.recovery,
             text: match &order.stage {
                 OrderStage::Waiting if order.cause == Cause::LeftBehind => {
-                    "was left behind by the last change of the primary, and has not answered since".into()
+                    "was not repointed at the last change of primary, and has not responded since".into()
                 }
                 OrderStage::Fenced if order.cause == Cause::LeftBehind => {
-                    "was left behind by the last change of the primary; it is pointed at the new one as soon as it can be".into()
+                    "was not repointed at the last change of primary; it will be as soon as possible".into()
                 }
-                OrderStage::Waiting => "is fenced by whichever node hears it first".into(),
-                OrderStage::Fenced => "was seen read-only; its transactions are being compared".into(),
-                OrderStage::Rejoining => "is being pointed at the primary".into(),
+                OrderStage::Waiting => "will be fenced by the first node that reaches it".into(),
+                OrderStage::Fenced => {
+                    "is read-only; its transactions are being compared with the primary's".into()
+                }
+                OrderStage::Rejoining => "is being repointed to the primary".into(),
                 OrderStage::Quarantined { errant, why } => quarantine_text(errant, why),
-                OrderStage::Rejoined => "replicates again".into(),
+                OrderStage::Rejoined => "is replicating again".into(),
             },
         })
         .collect()

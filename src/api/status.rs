@@ -1,5 +1,5 @@
-//! Failures as gRPC statuses: a canonical code, one sentence, and `google.rpc.ErrorInfo` with a stable reason and the
-//! numbers, in `grpc-status-details-bin`.
+//! Converts failures to gRPC statuses. Each has a canonical code, a one-sentence message, and a
+//! `google.rpc.ErrorInfo` in `grpc-status-details-bin` with a stable reason and metadata.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 use super::backend::{Failure, GroupTrouble, ServerTrouble};
 use crate::{core::refusal::Refusal, model::words::is_plain, proto::v1 as pb};
 
-/// Domain of every reason.
+/// The `ErrorInfo` domain of every reason.
 pub const DOMAIN: &str = "quorate";
 
 /// `google.rpc.Status`.
@@ -26,13 +26,13 @@ struct RpcStatus {
 /// `google.rpc.ErrorInfo`.
 #[derive(Clone, PartialEq, Message)]
 pub struct ErrorInfo {
-    /// Stable upper-case name.
+    /// The stable upper-case name of the error.
     #[prost(string, tag = "1")]
     pub reason: String,
-    /// `quorate`.
+    /// Always `quorate`.
     #[prost(string, tag = "2")]
     pub domain: String,
-    /// The numbers.
+    /// Details of the error, by name.
     #[prost(map = "string, string", tag = "3")]
     pub metadata: HashMap<String, String>,
 }
@@ -44,22 +44,23 @@ struct RetryInfo {
     retry_delay: Option<prost_types::Duration>,
 }
 
-/// Longest text of a status, and most of all its numbers together, in bytes. They travel in headers, where a byte of the
-/// text may take three and its copy among the details, and each number, four thirds; clients take some 16 KB.
+/// The maximum sizes of a status message and of all its metadata, in bytes. Both travel in headers, of which
+/// clients accept about 16 KB. Percent-encoding can triple the message, and base64 makes its copy in the
+/// details and the metadata a third larger.
 const TEXT_MAX: usize = 2_000;
 const NUMBERS_MAX: usize = 3_000;
-/// Longest number: a list of names, sometimes.
+/// The maximum size of one metadata value, which can be a list of names.
 const NUMBER_MAX: usize = 1_000;
 
-/// Cuts a text at a character.
-fn cut(text: String, most: usize) -> String {
-    match text.len() > most {
-        true => format!("{} ...", &text[..text.floor_char_boundary(most)]),
+/// Truncates a text at a character boundary.
+fn cut(text: String, max: usize) -> String {
+    match text.len() > max {
+        true => format!("{} ...", &text[..text.floor_char_boundary(max)]),
         false => text,
     }
 }
 
-/// Cuts numbers, the later ones to what room is left.
+/// Truncates metadata values. Later values get whatever room is left.
 fn cut_numbers(metadata: Vec<(&str, String)>) -> HashMap<String, String> {
     let mut room = NUMBERS_MAX;
     let each = metadata.into_iter().map(|(key, value)| {
@@ -70,7 +71,7 @@ fn cut_numbers(metadata: Vec<(&str, String)>) -> HashMap<String, String> {
     each.collect()
 }
 
-/// Builds a status. `retry_ms`: when it makes sense to try again.
+/// Builds a status. `retry_ms` is the delay after which a retry may succeed.
 pub fn status(
     code: Code,
     reason: &str,
@@ -97,39 +98,40 @@ fn any(name: &str, message: &impl Message) -> prost_types::Any {
     prost_types::Any { type_url: format!("type.googleapis.com/{name}"), value: message.encode_to_vec() }
 }
 
-/// The `ErrorInfo` of a status, if it has one.
+/// Returns the `ErrorInfo` of a status, if it has one.
 pub fn error_info(status: &Status) -> Option<ErrorInfo> {
     let whole = RpcStatus::decode(status.details()).ok()?;
     let info = whole.details.iter().find(|d| d.type_url.ends_with("/google.rpc.ErrorInfo"))?;
     ErrorInfo::decode(info.value.as_slice()).ok()
 }
 
-/// A field of a request that makes no sense.
+/// Returns the error for an invalid field of a request.
 pub fn bad_field(field: &str, why: impl std::fmt::Display) -> Status {
     let text = format!("`{field}`: {why}");
     status(Code::InvalidArgument, "INVALID_ARGUMENT", text, vec![("field", field.to_owned())], None)
 }
 
-/// Longest reason or comment: it is kept with what it explains, on every node.
+/// The maximum length of a reason or comment. Every node stores it with the record that it explains.
 const WORDS_MAX: usize = 1_000;
 
-/// Words that somebody says about what they do; `empty` is what is asked of them.
-pub fn check_words(field: &str, words: &str, empty: &str) -> Result<(), Status> {
-    if words.trim().is_empty() {
-        return Err(bad_field(field, empty));
+/// Validates a reason or comment from a user. `if_empty` is the error message for a blank text.
+pub fn check_words(field: &str, text: &str, if_empty: &str) -> Result<(), Status> {
+    if text.trim().is_empty() {
+        return Err(bad_field(field, if_empty));
     }
-    match words.chars().nth(WORDS_MAX).is_some() || !words.chars().all(is_plain) {
-        true => {
-            Err(bad_field(field, format!("at most {WORDS_MAX} characters, none of them a control character")))
-        }
+    match text.chars().nth(WORDS_MAX).is_some() || !text.chars().all(is_plain) {
+        true => Err(bad_field(
+            field,
+            format!("must have at most {WORDS_MAX} characters and no control characters"),
+        )),
         false => Ok(()),
     }
 }
 
-/// Nobody leads, as far as this node knows.
+/// Returns the error for a node that knows of no leader.
 pub fn no_leader() -> Status {
-    let text = "the group has no leader now: no majority of the nodes can be reached, or an election is under way; \
-                nothing was done. `quorate nodes status` shows who is missing";
+    let text = "the group has no leader: a majority of the nodes is unreachable, or an election is in \
+         progress. Nothing was done. `quorate nodes status` shows which nodes are missing";
     status(Code::Unavailable, "NO_LEADER", text, vec![], Some(500))
 }
 
@@ -145,8 +147,8 @@ impl From<Failure> for Status {
             Failure::NoQuorum => status(
                 Code::Unavailable,
                 "NO_QUORUM",
-                "no majority of the nodes answers, so nothing was done; start or connect the missing ones \
-                 (`quorate nodes status`)",
+                "no quorum: a majority of the nodes is unreachable, so nothing was done. Start or \
+                 reconnect the missing nodes (see `quorate nodes status`)",
                 vec![],
                 Some(1_000),
             ),
@@ -154,7 +156,8 @@ impl From<Failure> for Status {
                 Code::DeadlineExceeded,
                 "FATE_UNKNOWN",
                 format!(
-                    "it was proposed and may take effect now, later or never ({why}); ask again with the same request_id"
+                    "the change was proposed, but its outcome is unknown ({why}); retry with the \
+                     same request_id"
                 ),
                 vec![],
                 Some(1_000),
@@ -197,7 +200,7 @@ fn group_trouble(trouble: GroupTrouble) -> (Code, &'static str) {
     }
 }
 
-/// A refusal as a status.
+/// Converts a refusal to a status.
 pub fn refused(refusal: &Refusal) -> Status {
     let code = match refusal {
         Refusal::Unknown { .. } => Code::NotFound,
@@ -216,7 +219,7 @@ pub fn refused(refusal: &Refusal) -> Status {
     status(code, refusal.reason(), refusal.to_string(), numbers(refusal), retry_ms)
 }
 
-/// A refusal as a value in an answer.
+/// Converts a refusal to a message that can be part of a response.
 pub fn as_message(refusal: &Refusal) -> pb::Refusal {
     pb::Refusal {
         reason: refusal.reason().to_owned(),
@@ -225,7 +228,7 @@ pub fn as_message(refusal: &Refusal) -> pb::Refusal {
     }
 }
 
-/// The numbers of a refusal by name.
+/// Returns the metadata of a refusal.
 fn numbers(refusal: &Refusal) -> Vec<(&'static str, String)> {
     match refusal {
         Refusal::NoMajority { have, need, voters, missing } => {

@@ -1,4 +1,4 @@
-//! Service `Topology`: clusters, members, problems.
+//! The `Topology` service: clusters, their members and their problems.
 
 mod problems;
 mod stalled;
@@ -24,12 +24,10 @@ use crate::{
     proto::v1::{self as pb, topology_client::TopologyClient, topology_server},
 };
 
-/// Port of a server whose address names none.
+/// The port that is assumed if an address to discover has none.
 const SERVER_PORT: u16 = 3306;
 
-/// The service.
 pub struct Topology {
-    /// Where its calls arrive.
     pub dispatcher: Dispatcher,
 }
 
@@ -68,7 +66,7 @@ fn finding(found: Found) -> pb::Finding {
     pb::Finding { check, server, text, mend, nodes: nodes.into_iter().collect() }
 }
 
-/// Returns a warning if this node's file gives no roles.
+/// Returns a warning if this node's configuration file defines no roles.
 fn missing_roles(dispatcher: &Dispatcher) -> Option<Found> {
     let has_roles = dispatcher.rules.as_ref()?.active().rules.are_set();
     let node = dispatcher.backend.node_id();
@@ -79,7 +77,7 @@ fn missing_roles(dispatcher: &Dispatcher) -> Option<Found> {
             "node {node} has no roles: every client that it accepts is an admin, including any server or proxy with a \
              certificate from `tls.client_ca`"
         ),
-        mend: "set `admins` and `viewers` under [rights] in the file of every node".into(),
+        mend: "set `admins` and `viewers` under [rights] in every node's configuration file".into(),
         nodes: [node].into(),
     })
 }
@@ -93,14 +91,14 @@ async fn discover(
     // A take-over that adopted the cluster may still have failed to replace the ownership markers.
     if !input.take_over
         && let Some(Outcome::Done { id, .. }) = dispatcher.replayed(&input.request_id)
-        && let Some(answer) = dispatcher.look(|state| {
+        && let Some(response) = dispatcher.look(|state| {
             let (cluster, _) = state.member_at(&address)?;
             Some(discovered_again(cluster, id))
         })
     {
-        return Ok(answer);
+        return Ok(response);
     }
-    let wish = DiscoverWish {
+    let request = DiscoverWish {
         address,
         alias: Some(input.alias).filter(|alias| !alias.is_empty()),
         dry_run: input.validate_only,
@@ -108,7 +106,7 @@ async fn discover(
         by: input.by,
         request_id: Some(input.request_id),
     };
-    let found = dispatcher.backend.discover(wish).await?;
+    let found = dispatcher.backend.discover(request).await?;
     let cluster = dispatcher.look(|state| state.clusters.get(&found.cluster).cloned());
     let cluster = cluster.filter(|_| found.index > 0).unwrap_or_else(|| as_cluster(&found));
     Ok(pb::DiscoverResponse {
@@ -132,7 +130,7 @@ fn discovered_again(cluster: &Cluster, index: u64) -> pb::DiscoverResponse {
     }
 }
 
-/// What was found, in the shape of a cluster, to be shown as one.
+/// Converts a discovery result to a cluster, so that it can be displayed like one.
 fn as_cluster(found: &Discovered) -> Cluster {
     Cluster {
         alias: found.alias.clone(),

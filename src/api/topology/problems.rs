@@ -1,5 +1,5 @@
-//! Problems of clusters as one list: what the node that answers sees, joined with what the others say that they see. What one
-//! node alone sees says so: it may be that node's own trouble.
+//! Merges the problems that this node observes with those that the other nodes report. A problem that only
+//! one node observes is marked as such, because its cause may lie with that node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +10,20 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// A node that has just begun to watch a server says so of itself, not of the server.
+/// The problem that a node reports until it has probed a server. It describes the node, so it is not taken
+/// from other nodes.
 const OF_THE_NODE: &str = "UnseenServer";
-/// Servers that do not answer.
+/// The problems of servers that do not respond.
 const AWAY: [&str; 3] = ["UnreachableReplica", "DeadIntermediateSource", "DeadIntermediateSourceAndReplicas"];
 
-/// Of all clusters or of the one of this id, worst first within each. `alone`: the others are not asked.
-pub async fn of(dispatcher: &Dispatcher, cluster: &str, alone: bool) -> BTreeMap<String, Vec<pb::Problem>> {
-    let others = match alone {
+/// Returns the problems of the cluster with this id, or of all clusters if it is empty, most severe first.
+/// With `local_only`, the other nodes are not queried.
+pub async fn of(
+    dispatcher: &Dispatcher,
+    cluster: &str,
+    local_only: bool,
+) -> BTreeMap<String, Vec<pb::Problem>> {
+    let others = match local_only {
         true => BTreeMap::new(),
         false => dispatcher.backend.problems_elsewhere(cluster).await,
     };
@@ -27,47 +33,48 @@ pub async fn of(dispatcher: &Dispatcher, cluster: &str, alone: bool) -> BTreeMap
     });
     let mut all = BTreeMap::new();
     for id in ids {
-        let seen = dispatcher.backend.problems(&id);
-        let here = dispatcher.look(|state| {
+        let observed = dispatcher.backend.problems(&id);
+        let local = dispatcher.look(|state| {
             let of = state.clusters.get(&id);
-            of.map(|of| seen.iter().map(|seen| problem(of, seen)).collect::<Vec<_>>())
+            of.map(|of| observed.iter().map(|observed| problem(of, observed)).collect::<Vec<_>>())
         });
-        let Some(here) = here else { continue };
-        let there = others.iter().map(|(node, said)| {
-            let of_it = said.iter().filter(|problem| problem.cluster == id.0);
-            (*node, of_it.collect::<Vec<_>>())
+        let Some(local) = local else { continue };
+        let remote = others.iter().map(|(node, reported)| {
+            let in_cluster = reported.iter().filter(|problem| problem.cluster == id.0);
+            (*node, in_cluster.collect::<Vec<_>>())
         });
-        let joined = joined(here, &there.collect::<Vec<_>>());
-        // Another node that asks joins what each says first.
-        let fold = !alone && joined.len() > 1;
+        let joined = joined(local, &remote.collect::<Vec<_>>());
+        // A node that queries this one merges the raw problems itself, so they are not folded for it.
+        let fold = !local_only && joined.len() > 1;
         let lost = if fold { dispatcher.look(|state| lost(state, &id)) } else { BTreeMap::new() };
         all.insert(id.0.clone(), in_one(joined, &lost));
     }
     all
 }
 
-/// Datacenter of each server that stands in one that is lost, by address.
+/// Returns the datacenter of each server that is in a lost datacenter, by address.
 fn lost(state: &State, id: &ClusterId) -> BTreeMap<String, String> {
-    let told = outage::told(state);
+    let outages = outage::told(state);
     let members = state.clusters.get(id).into_iter().flat_map(|cluster| cluster.members.values());
     let placed = members.filter_map(|m| Some((m.address.to_string(), outage::datacenter_of(state, m)?)));
-    placed.filter(|(_, datacenter)| told.contains(datacenter)).collect()
+    placed.filter(|(_, datacenter)| outages.contains(datacenter)).collect()
 }
 
-/// Servers that do not answer because their datacenter is lost are one problem.
+/// Folds the problems of servers that are unreachable because their datacenter is lost into one problem per
+/// datacenter.
 fn in_one(all: Vec<pb::Problem>, lost: &BTreeMap<String, String>) -> Vec<pb::Problem> {
-    let mut together: BTreeMap<&str, Vec<pb::Problem>> = BTreeMap::new();
+    let mut by_datacenter: BTreeMap<&str, Vec<pb::Problem>> = BTreeMap::new();
     let mut rest = Vec::new();
     for problem in all {
         match lost.get(&problem.server).filter(|_| AWAY.contains(&problem.code.as_str())) {
-            Some(datacenter) => together.entry(datacenter).or_default().push(problem),
+            Some(datacenter) => by_datacenter.entry(datacenter).or_default().push(problem),
             None => rest.push(problem),
         }
     }
-    for (datacenter, mut each) in together {
-        let servers = outage::silent(each.iter().map(|problem| problem.server.clone()));
-        let nodes: BTreeSet<u64> = each.iter().flat_map(|problem| &problem.nodes).copied().collect();
-        let Some(first) = each.first_mut() else { continue };
+    for (datacenter, mut problems) in by_datacenter {
+        let servers = outage::silent(problems.iter().map(|problem| problem.server.clone()));
+        let nodes: BTreeSet<u64> = problems.iter().flat_map(|problem| &problem.nodes).copied().collect();
+        let Some(first) = problems.first_mut() else { continue };
         let text = format!("datacenter {datacenter} is lost: {servers}");
         rest.push(pb::Problem {
             server: String::new(),
@@ -80,7 +87,7 @@ fn in_one(all: Vec<pb::Problem>, lost: &BTreeMap<String, String>) -> Vec<pb::Pro
     rest
 }
 
-/// Codes of a cluster's problems, each once.
+/// Returns the distinct codes of a cluster's problems.
 pub fn codes(problems: &[pb::Problem]) -> Vec<String> {
     let mut codes: Vec<String> = Vec::new();
     for problem in problems {
@@ -92,8 +99,8 @@ pub fn codes(problems: &[pb::Problem]) -> Vec<String> {
 }
 
 fn joined(mut all: Vec<pb::Problem>, others: &[(u64, Vec<&pb::Problem>)]) -> Vec<pb::Problem> {
-    for (node, said) in others {
-        for problem in said {
+    for (node, reported) in others {
+        for problem in reported {
             match all.iter_mut().find(|p| p.code == problem.code && p.server == problem.server) {
                 Some(known) if known.nodes.contains(node) => {}
                 Some(known) => known.nodes.push(*node),
@@ -105,14 +112,14 @@ fn joined(mut all: Vec<pb::Problem>, others: &[(u64, Vec<&pb::Problem>)]) -> Vec
     for problem in &mut all {
         problem.nodes.sort_unstable();
         if let ([node], false, true) = (&problem.nodes[..], others.is_empty(), problem.code != OF_THE_NODE) {
-            problem.text.push_str(&format!(" (node {node} alone sees this)"));
+            problem.text.push_str(&format!(" (only node {node} sees this)"));
         }
     }
     all.sort_by_key(|problem| (rank(&problem.severity), problem.code.clone(), problem.server.clone()));
     all
 }
 
-/// Place of a severity, worst first.
+/// Returns the sort key of a severity. The most severe comes first.
 pub fn rank(severity: &str) -> usize {
     ["critical", "warning", "info"].iter().position(|name| *name == severity).unwrap_or(3)
 }
@@ -127,14 +134,14 @@ mod tests {
             server: server.into(),
             severity: severity.into(),
             nodes: vec![node],
-            text: "it is so".into(),
+            text: "description".into(),
             ..Default::default()
         }
     }
 
     #[test]
-    fn what_one_node_alone_sees_says_so() {
-        let here = vec![
+    fn a_problem_that_only_one_node_observes_is_marked() {
+        let local = vec![
             seen("UnreachableReplica", "db2:3306", "warning", 1),
             seen("LaggingReplica", "db3:3306", "warning", 1),
         ];
@@ -143,15 +150,15 @@ mod tests {
             seen("UnreachablePrimary", "db1:3306", "critical", 2),
         );
         let young = seen(OF_THE_NODE, "db2:3306", "info", 3);
-        let all = joined(here.clone(), &[(2, vec![&same, &own]), (3, vec![&young])]);
-        let told: Vec<(&str, &[u64], &str)> =
+        let all = joined(local.clone(), &[(2, vec![&same, &own]), (3, vec![&young])]);
+        let merged: Vec<(&str, &[u64], &str)> =
             all.iter().map(|p| (p.code.as_str(), &p.nodes[..], p.text.as_str())).collect();
         assert_eq!(
-            told,
+            merged,
             [
-                ("UnreachablePrimary", &[2][..], "it is so (node 2 alone sees this)"),
-                ("LaggingReplica", &[1, 2], "it is so"),
-                ("UnreachableReplica", &[1], "it is so (node 1 alone sees this)"),
+                ("UnreachablePrimary", &[2][..], "description (only node 2 sees this)"),
+                ("LaggingReplica", &[1, 2], "description"),
+                ("UnreachableReplica", &[1], "description (only node 1 sees this)"),
             ]
         );
         let gone = |server: &str| (server.to_owned(), "dc2".to_owned());
@@ -161,7 +168,7 @@ mod tests {
         let texts: Vec<&str> = folded.iter().map(|problem| problem.text.as_str()).collect();
         assert_eq!(texts.len(), 3, "{texts:?}");
         assert!(texts.contains(&"datacenter dc2 is lost: db2:3306, db4:3306 do not answer"), "{texts:?}");
-        // Where nobody else was heard there is nothing to compare.
-        assert!(joined(here, &[]).iter().all(|p| p.text == "it is so"));
+        // If no other node responded, there is nothing to compare with.
+        assert!(joined(local, &[]).iter().all(|p| p.text == "description"));
     }
 }

@@ -1,9 +1,9 @@
-//! Corrects what is shown of replicas that report running replication and receive nothing.
+//! Corrects the status of replicas that report running replication but receive nothing.
 
 use crate::{core::analysis::Code, proto::v1 as pb};
 
-/// Shows such replicas as not replicating, with unknown lag. Their own figure is zero, because they have applied all that they
-/// received. Proxies and health checks route readers by this status.
+/// Shows such replicas as not replicating, with unknown lag. They report a lag of zero themselves, because
+/// they have applied everything that they received. Proxies and health checks route readers by this status.
 pub(super) fn correct_status(cluster: &mut pb::Cluster) {
     let has = |server: &str, codes: &[Code]| {
         let of_server = cluster.problems.iter().filter(|problem| problem.server == server);
