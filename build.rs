@@ -1,6 +1,6 @@
 //! Generates Rust from every `.proto` under `proto/quorate`, and one descriptor set for gRPC reflection.
 //! Also implements `proto::Rpc` for every request of the public API, from the options of its method.
-//! Pure Rust (protox): building needs no `protoc`.
+//! It uses protox, which is pure Rust, so the build does not need `protoc`.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Gives a method of a generated server trait a default body, which answers UNIMPLEMENTED.
+/// Gives a method of a generated server trait a default body that returns UNIMPLEMENTED.
 fn add_default_body(file: &Path, method: &str) -> Result<(), Box<dyn std::error::Error>> {
     let mut code = fs::read_to_string(file)?;
     // The client's method of the same name is `pub`.

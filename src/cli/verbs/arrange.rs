@@ -1,4 +1,5 @@
-//! Verbs that change who replicates from whom: each makes a wish; the rest is the same for all.
+//! The subcommands that change the replication topology or a single server. Each builds a request; sending
+//! it, waiting and printing the result are shared.
 
 mod drain;
 mod errant;
@@ -27,20 +28,20 @@ use crate::{
     },
 };
 
-/// One wait at a node.
+/// The timeout of one long poll.
 const WAIT_MS: u32 = 2_000;
-/// How long nobody may answer before the wait is given up; the operation goes on without us.
+/// How long the CLI keeps waiting while no node responds. The operation continues without it.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 fn client(channel: Channel) -> ArrangeClient<Channel> {
     ArrangeClient::new(channel).max_decoding_message_size(super::ANSWER_BYTES_MAX)
 }
 
-/// Runs one.
+/// Runs one of these subcommands.
 pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Result<(), CliError> {
-    let (wish, way) = match verb {
-        ArrangeVerb::Move { servers, replicas_of, matching, below, way, .. } => {
-            let wish = match (replicas_of, below) {
+    let (change, flags) = match verb {
+        ArrangeVerb::Move { servers, replicas_of, matching, below, way: flags, .. } => {
+            let change = match (replicas_of, below) {
                 (Some(of), target) => Wish::Replicas(Replicas {
                     of,
                     target: target.unwrap_or_default(),
@@ -49,12 +50,12 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Res
                 (None, Some(target)) => Wish::Below(Below { servers, target }),
                 (None, None) => Wish::Up(Servers { servers }),
             };
-            (wish, way)
+            (change, flags)
         }
-        ArrangeVerb::Regroup { server, way } => (Wish::Regroup(server), way),
-        ArrangeVerb::Swap { server, way } => (Wish::Swap(server), way),
-        ArrangeVerb::Pair { server, end, way } => (tend(server, Want::Pair(!end)), way),
-        ArrangeVerb::Replica { what, server, way } => {
+        ArrangeVerb::Regroup { server, way: flags } => (Wish::Regroup(server), flags),
+        ArrangeVerb::Swap { server, way: flags } => (Wish::Swap(server), flags),
+        ArrangeVerb::Pair { server, end, way: flags } => (tend(server, Want::Pair(!end)), flags),
+        ArrangeVerb::Replica { what, server, way: flags } => {
             let want = match what {
                 Threads::Start => Want::Replicate(true),
                 Threads::Stop => Want::Replicate(false),
@@ -63,34 +64,35 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Res
                 Threads::RenewAccount => Want::RenewAccount(true),
                 Threads::Reset => Want::ReceiveAnew(true),
             };
-            (tend(server, want), way)
+            (tend(server, want), flags)
         }
-        ArrangeVerb::ReadOnly { switch, server, way } => {
-            (tend(server, Want::ReadOnly(switch == Switch::On)), way)
+        ArrangeVerb::ReadOnly { switch, server, way: flags } => {
+            (tend(server, Want::ReadOnly(switch == Switch::On)), flags)
         }
-        ArrangeVerb::Delay { server, late, way } => {
-            (tend(server, Want::DelayS(late.ms().div_ceil(1_000))), way)
+        ArrangeVerb::Delay { server, late, way: flags } => {
+            (tend(server, Want::DelayS(late.ms().div_ceil(1_000))), flags)
         }
-        ArrangeVerb::FlushLogs { server, way } => (tend(server, Want::FlushLogs(true)), way),
-        ArrangeVerb::PurgeLogs { server, before, way } => {
-            (tend(server, Want::PurgeLogs(before.unwrap_or_default())), way)
+        ArrangeVerb::FlushLogs { server, way: flags } => (tend(server, Want::FlushLogs(true)), flags),
+        ArrangeVerb::PurgeLogs { server, before, way: flags } => {
+            (tend(server, Want::PurgeLogs(before.unwrap_or_default())), flags)
         }
-        ArrangeVerb::Errant { target, rebuild: true, way, .. } => {
-            (tend(target, Want::RebuildErrant(true)), way)
+        ArrangeVerb::Errant { target, rebuild: true, way: flags, .. } => {
+            (tend(target, Want::RebuildErrant(true)), flags)
         }
         ArrangeVerb::Errant { target, adopt: false, .. } => return errant::run(session, out, target).await,
-        ArrangeVerb::Errant { target, way, .. } => (tend(target, Want::AdoptErrant(true)), way),
-        ArrangeVerb::Detach { servers, way } => (Wish::Detach(Servers { servers }), way),
-        ArrangeVerb::Attach { servers, way } => (Wish::Attach(Servers { servers }), way),
-        ArrangeVerb::SemiSync { switch, cluster, acks, way } => {
+        ArrangeVerb::Errant { target, way: flags, .. } => (tend(target, Want::AdoptErrant(true)), flags),
+        ArrangeVerb::Detach { servers, way: flags } => (Wish::Detach(Servers { servers }), flags),
+        ArrangeVerb::Attach { servers, way: flags } => (Wish::Attach(Servers { servers }), flags),
+        ArrangeVerb::SemiSync { switch, cluster, acks, way: flags } => {
             let acks = if switch == Switch::On { acks } else { 0 };
-            (Wish::SemiSync(SemiSync { cluster, acks }), way)
+            (Wish::SemiSync(SemiSync { cluster, acks }), flags)
         }
-        ArrangeVerb::Arrange { cluster, file, yes, way, .. } => {
-            let Some(wish) = wished_tree(session, cluster, file.as_deref(), yes || way.dry_run).await? else {
+        ArrangeVerb::Arrange { cluster, file, yes, way: flags, .. } => {
+            let Some(change) = wished_tree(session, cluster, file.as_deref(), yes || flags.dry_run).await?
+            else {
                 return Ok(());
             };
-            (wish, way)
+            (change, flags)
         }
         ArrangeVerb::Drain { servers, work } => return drain::out(session, out, servers, &work).await,
         ArrangeVerb::Evacuate { datacenter, work } => {
@@ -104,7 +106,7 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Res
         }
         ArrangeVerb::Operations { cluster, limit } => return list(session, out, cluster, limit).await,
     };
-    fulfil(session, out, wish, way).await
+    fulfil(session, out, change, flags).await
 }
 
 fn tend(server: String, want: Want) -> Wish {
@@ -131,10 +133,10 @@ fn request(session: &Session, wish: Wish, dry_run: bool) -> pb::ArrangeRequest {
     }
 }
 
-/// Shows the plan, or has it done and waits for the end.
-async fn fulfil(session: &mut Session, out: &Printer, wish: Wish, way: Way) -> Result<(), CliError> {
-    let started = ask!(session, client, arrange, request(session, wish, way.dry_run))?;
-    let waits = started.id != 0 && !way.no_wait;
+/// Prints the plan, or starts the operation and waits until it ends.
+async fn fulfil(session: &mut Session, out: &Printer, change: Wish, flags: Way) -> Result<(), CliError> {
+    let started = ask!(session, client, arrange, request(session, change, flags.dry_run))?;
+    let waits = started.id != 0 && !flags.no_wait;
     let operation = if waits { wait(session, out, started).await? } else { started };
     out.print(|| json::operation(&operation), |paint| show::whole(&operation, paint))?;
     succeeded(&operation)
@@ -144,8 +146,8 @@ fn succeeded(operation: &pb::Operation) -> Result<(), CliError> {
     match operation.state.as_str() {
         "undone" | "unfinished" => {
             let text = match operation.state.as_str() {
-                "undone" => format!("operation {} was given up, and all is as before", operation.id),
-                _ => format!("operation {} was given up, and not all is as before", operation.id),
+                "undone" => format!("operation {} was aborted and rolled back", operation.id),
+                _ => format!("operation {} was aborted and could not be fully rolled back", operation.id),
             };
             Err(CliError::new(EXIT_FAILED, "NOT_SUCCEEDED", text))
         }
@@ -153,30 +155,36 @@ fn succeeded(operation: &pb::Operation) -> Result<(), CliError> {
     }
 }
 
-/// Tells of each job as it ends.
+/// Waits until an operation ends, and prints the result of each job as it ends.
 async fn wait(
     session: &mut Session,
     out: &Printer,
     started: pb::Operation,
 ) -> Result<pb::Operation, CliError> {
-    let (mut now, mut told, mut heard) = (started, 0, Instant::now());
+    let (mut current, mut printed, mut last_response) = (started, 0, Instant::now());
     loop {
         if !out.json {
-            now.steps.iter().skip(told).for_each(|step| eprintln!("{}: {}", step.server, step.outcome));
+            current
+                .steps
+                .iter()
+                .skip(printed)
+                .for_each(|step| eprintln!("{}: {}", step.server, step.outcome));
         }
-        told = now.steps.len();
-        if !matches!(now.state.as_str(), "running" | "undoing") {
-            return Ok(now);
+        printed = current.steps.len();
+        if !matches!(current.state.as_str(), "running" | "undoing") {
+            return Ok(current);
         }
-        let (operation, steps) = (now.id, told as u32);
+        let (operation, steps) = (current.id, printed as u32);
         let request = pb::WaitOperationRequest { operation, steps, timeout_ms: WAIT_MS };
         match ask!(session, client, wait_operation, request) {
-            Ok(newer) => (now, heard) = (newer, Instant::now()),
+            Ok(newer) => (current, last_response) = (newer, Instant::now()),
             Err(error) => {
-                let passing = matches!(error.exit, EXIT_UNREACHABLE | EXIT_NO_LEADER);
-                if !passing || heard.elapsed() > SILENCE_MAX {
-                    let text =
-                        format!("operation {operation} goes on; waiting for its end failed: {}", error.text);
+                let is_transient = matches!(error.exit, EXIT_UNREACHABLE | EXIT_NO_LEADER);
+                if !is_transient || last_response.elapsed() > SILENCE_MAX {
+                    let text = format!(
+                        "operation {operation} is still running, but waiting for it failed: {}",
+                        error.text
+                    );
                     return Err(CliError { text, ..error });
                 }
                 sleep(Duration::from_millis(200)).await;
@@ -185,27 +193,28 @@ async fn wait(
     }
 }
 
-/// The tree that a person wrote, once he has seen what it changes; `None` where he does not want it.
+/// Reads the desired topology from a file or an editor and, unless `confirmed`, shows the changes and asks
+/// for confirmation. Returns `None` if nothing is to be done.
 async fn wished_tree(
     session: &mut Session,
     cluster: String,
     file: Option<&str>,
-    sure: bool,
+    confirmed: bool,
 ) -> Result<Option<Wish>, CliError> {
-    let wished = |text: String| {
+    let parse = |text: String| {
         let edges = tree::edges(&text).map_err(CliError::usage)?;
         Ok::<_, CliError>(Wish::Tree(Tree { edges, cluster: cluster.clone() }))
     };
-    if let Some(file) = file.filter(|_| sure) {
-        return wished(tree::read(file)?).map(Some);
+    if let Some(file) = file.filter(|_| confirmed) {
+        return parse(tree::read(file)?).map(Some);
     }
     let request = pb::GetClusterRequest { cluster: cluster.clone(), stale: session.stale };
     let before = ask!(session, topology, get_cluster, request)?;
-    let wish = wished(file.map_or_else(|| tree::edited(&before), tree::read)?)?;
-    if sure {
-        return Ok(Some(wish));
+    let change = parse(file.map_or_else(|| tree::edited(&before), tree::read)?)?;
+    if confirmed {
+        return Ok(Some(change));
     }
-    let planned = ask!(session, client, arrange, self::request(session, wish.clone(), true))?;
+    let planned = ask!(session, client, arrange, self::request(session, change.clone(), true))?;
     if planned.jobs.is_empty() {
         eprint!("{}", show::whole(&planned, Paint(false)));
         return Ok(None);
@@ -213,11 +222,14 @@ async fn wished_tree(
     eprint!("{}", tree::after(&before, &planned));
     planned.notes.iter().for_each(|note| eprintln!("note: {note}"));
     if !std::io::stdin().is_terminal() {
-        return Err(CliError::usage("nobody can be asked here; --yes does it, --dry-run only shows it"));
+        return Err(CliError::usage(
+            "cannot ask for confirmation without a terminal; use --yes to apply the change or \
+             --dry-run to preview it",
+        ));
     }
-    eprint!("Do it? [y/N] ");
+    eprint!("Apply these changes? [y/N] ");
     let _ = std::io::stderr().flush();
     let mut answer = String::new();
     let _ = std::io::stdin().read_line(&mut answer);
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes").then_some(wish))
+    Ok(matches!(answer.trim(), "y" | "Y" | "yes").then_some(change))
 }
