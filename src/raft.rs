@@ -1,11 +1,11 @@
-//! How the nodes of a group agree: the only face of openraft and of sled.
+//! Consensus between the nodes of a group. This is the only module that uses openraft and sled.
 //!
-//! Everything else proposes a [`Command`] and reads the [`State`]; which library carries them, how they lie on the
-//! disk and how they travel between nodes is known in here only. This module decides nothing about databases.
+//! Other modules propose a [`Command`] and read the [`State`]. The consensus library, the on-disk format and
+//! the transport between nodes are hidden here. This module makes no decisions about database servers.
 //!
-//! Reading order: [`Options`] and [`Raft`] (below), `types` (what the log carries), `store` (what is durable when),
-//! `machine` (what has been applied), `gate` (who may call whom), `network` and `service` (the two ends of a call),
-//! `ports` (what all of it stands on).
+//! Reading order: [`Options`] and [`Raft`], `types` (the content of the log), `store` (durability), `machine`
+//! (the applied state), `gate` (the identity check of callers), `network` and `service` (the client and
+//! server of peer RPCs), `ports` (the traits for disk, network and process).
 
 mod believe;
 mod error;

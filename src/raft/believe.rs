@@ -1,6 +1,8 @@
-//! What a peer's consensus message may say. The gate has let a member in; it still speaks for itself only, and the
-//! library takes what it says at its word: some of it would stop this node (assertions), make it lead, or leave no term
-//! for anybody else. An error says what is not believed.
+//! Validation of Raft messages from peers.
+//!
+//! The gate has already checked that the sender is a member, but openraft trusts the content of a message. An
+//! invalid one could stop this node (by failing an assertion), make it the leader, or use up all term
+//! numbers. Each function returns the reason why a message is rejected.
 
 use openraft::entry::RaftEntry;
 use openraft::raft::{
@@ -11,52 +13,52 @@ use openraft::{EntryPayload, Membership};
 
 use super::types::{COMMAND_BYTES_MAX, Entry, LogId, NodeInfo, SnapshotMeta, Types, Vote};
 
-/// How far a peer's term may lie above one's own: elections for a century. Each lie moves a group by no more than this,
-/// of 2^64.
+/// Maximum distance of a peer's term above this node's: about a century of continuous elections. One bad
+/// message can therefore use up at most 2^32 of the 2^64 terms.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
-/// Largest log index that is spoken of.
+/// Largest log index that a message may contain.
 const INDEX_MAX: u64 = 1 << 62;
 
 type Believed = Result<(), String>;
 
-/// Log entries, or a heartbeat, from the leader `from`.
+/// Validates log entries or a heartbeat from the leader `from`.
 pub fn append(rpc: &AppendEntriesRequest<Types>, from: u64, own_term: u64) -> Believed {
     let term = leading(&rpc.vote, from, own_term)?;
-    for (what, id) in [("an entry before", rpc.prev_log_id), ("a committed entry", rpc.leader_commit)] {
-        id.map_or(Ok(()), |id| log_id(what, id, term))?;
+    for (label, id) in [("the previous entry", rpc.prev_log_id), ("the committed entry", rpc.leader_commit)] {
+        id.map_or(Ok(()), |id| log_id(label, id, term))?;
     }
-    let mut before = rpc.prev_log_id;
+    let mut previous = rpc.prev_log_id;
     for entry in &rpc.entries {
         let id = entry.log_id();
         log_id("an entry", id, term)?;
         let follows =
-            before.map_or(id.index() == 0, |b| b.index() + 1 == id.index() && term_of(b) <= term_of(id));
+            previous.map_or(id.index() == 0, |b| b.index() + 1 == id.index() && term_of(b) <= term_of(id));
         if !follows {
-            let before = before.map_or("the beginning".to_owned(), said);
-            return Err(format!("the entry {} does not follow {before}", said(id)));
+            let previous = previous.map_or("the start of the log".to_owned(), said);
+            return Err(format!("entry {} does not follow {previous}", said(id)));
         }
-        payload(entry).map_err(|what| format!("log entry {} {what}", id.index()))?;
-        before = Some(id);
+        payload(entry).map_err(|label| format!("log entry {}: {label}", id.index()))?;
+        previous = Some(id);
     }
     Ok(())
 }
 
-/// A candidate's request, and its question whether it would be granted.
+/// Validates a vote or pre-vote request.
 pub fn candidate(rpc: &VoteRequest<Types>, from: u64, own_term: u64) -> Believed {
     let term = own_word(&rpc.vote, from, own_term)?;
     if rpc.vote.is_committed() {
-        return Err("a candidate that leads already".to_owned());
+        return Err("the candidate claims to be elected already".to_owned());
     }
-    rpc.last_log_id.map_or(Ok(()), |id| log_id("a last entry", id, term))
+    rpc.last_log_id.map_or(Ok(()), |id| log_id("the last entry", id, term))
 }
 
-/// The leader hands its office over.
+/// Validates a request to transfer leadership.
 pub fn transfer(rpc: &TransferLeaderRequest<Types>, from: u64, own_term: u64) -> Believed {
     let term = leading(rpc.from_leader(), from, own_term)?;
-    rpc.last_log_id().map_or(Ok(()), |id| log_id("a last entry", *id, term))
+    rpc.last_log_id().map_or(Ok(()), |id| log_id("the last entry", *id, term))
 }
 
-/// The head of a snapshot, with what is committed here.
+/// Validates the header of a snapshot. `committed` is the last entry that this node knows to be committed.
 pub fn snapshot(
     vote: &Vote,
     meta: &SnapshotMeta,
@@ -65,102 +67,114 @@ pub fn snapshot(
     committed: Option<LogId>,
 ) -> Believed {
     let term = leading(vote, from, own_term)?;
-    let last = meta.last_log_id.ok_or("a snapshot of nothing")?;
-    log_id("a last entry", last, term)?;
-    // Newer, and yet no further: it would contradict what is committed here.
+    let last = meta.last_log_id.ok_or("the snapshot has no last log id")?;
+    log_id("the last entry", last, term)?;
+    // A snapshot with a later term but no higher index would contradict an entry that is committed here.
     if let Some(committed) =
         committed.filter(|committed| *committed < last && committed.index() >= last.index())
     {
-        return Err(format!("a snapshot up to {}, though {} is committed here", said(last), said(committed)));
+        return Err(format!(
+            "the snapshot ends at entry {}, but entry {} is committed on this node",
+            said(last),
+            said(committed)
+        ));
     }
     match meta.last_membership.log_id() {
-        Some(id) if *id > last => {
-            Err(format!("a membership of {}, after its end at {}", said(*id), said(last)))
-        }
+        Some(id) if *id > last => Err(format!(
+            "the snapshot's membership is entry {}, after its last entry {}",
+            said(*id),
+            said(last)
+        )),
         Some(_) => membership(meta.last_membership.membership()),
-        None => Err("a snapshot without a membership".to_owned()),
+        None => Err("the snapshot has no membership".to_owned()),
     }
 }
 
-/// What a follower says to `rpc`.
-pub fn append_answer(rpc: &AppendEntriesRequest<Types>, answer: &AppendEntriesResponse<Types>) -> Believed {
+/// Validates a follower's response to `rpc`.
+pub fn append_answer(rpc: &AppendEntriesRequest<Types>, response: &AppendEntriesResponse<Types>) -> Believed {
     let sent = rpc.entries.last().map(RaftEntry::log_id).or(rpc.prev_log_id);
-    match answer {
+    match response {
         AppendEntriesResponse::Success => Ok(()),
         AppendEntriesResponse::PartialSuccess(upto) if *upto <= sent && *upto >= rpc.prev_log_id => Ok(()),
         AppendEntriesResponse::PartialSuccess(upto) => {
-            let upto = upto.map_or("nothing".to_owned(), said);
-            Err(format!("it has {upto}, which it was not sent"))
+            let upto = upto.map_or("(none)".to_owned(), said);
+            Err(format!("the follower acknowledged entry {upto}, which was not sent"))
         }
         AppendEntriesResponse::Conflict if rpc.prev_log_id.is_some() => Ok(()),
-        AppendEntriesResponse::Conflict => Err("a conflict with the beginning of the log".to_owned()),
+        AppendEntriesResponse::Conflict => {
+            Err("the follower reported a conflict with the start of the log".to_owned())
+        }
         AppendEntriesResponse::HigherVote(vote) => higher(vote, &rpc.vote),
     }
 }
 
-/// What a voter says to `rpc`.
-pub fn vote_answer(rpc: &VoteRequest<Types>, answer: &VoteResponse<Types>) -> Believed {
-    near(&answer.vote, rpc.vote.leader_id.term)?;
-    answer.last_log_id.map_or(Ok(()), |id| log_id("a last entry", id, u64::MAX))
+/// Validates a voter's response to `rpc`.
+pub fn vote_answer(rpc: &VoteRequest<Types>, response: &VoteResponse<Types>) -> Believed {
+    near(&response.vote, rpc.vote.leader_id.term)?;
+    response.last_log_id.map_or(Ok(()), |id| log_id("the last entry", id, u64::MAX))
 }
 
-/// What a follower says to a snapshot that was sent under `sent`.
-pub fn snapshot_answer(sent: &Vote, answer: &SnapshotResponse<Types>) -> Believed {
-    if answer.vote == *sent { Ok(()) } else { higher(&answer.vote, sent) }
+/// Validates a follower's response to a snapshot that was sent with the vote `sent`.
+pub fn snapshot_answer(sent: &Vote, response: &SnapshotResponse<Types>) -> Believed {
+    if response.vote == *sent { Ok(()) } else { higher(&response.vote, sent) }
 }
 
-/// The vote of one who leads; its term.
+/// Checks that `vote` makes the sender an elected leader, and returns its term.
 fn leading(vote: &Vote, from: u64, own_term: u64) -> Result<u64, String> {
     match vote.is_committed() {
         true => own_word(vote, from, own_term),
-        false => Err("a leader that was not elected".to_owned()),
+        false => Err("the sender acts as leader but was not elected".to_owned()),
     }
 }
 
-/// A vote for the one who sends it; its term.
+/// Checks that `vote` is for the sender itself, and returns its term.
 fn own_word(vote: &Vote, from: u64, own_term: u64) -> Result<u64, String> {
     let named = vote.leader_id.voted_for;
     if named != from {
-        return Err(format!("node {from} speaks for node {named}"));
+        return Err(format!("node {from} sent a vote that names node {named}"));
     }
     near(vote, own_term)
 }
 
-/// A vote that a node answers in place of the one it was sent by somebody: somebody else's, and newer.
+/// Checks a vote that a peer returned to supersede `sent`. It must not be from an earlier term, and it must
+/// not claim that this node was elected.
 fn higher(vote: &Vote, sent: &Vote) -> Believed {
     let (term, sent_term) = (near(vote, sent.leader_id.term)?, sent.leader_id.term);
-    let own = vote.leader_id.voted_for == sent.leader_id.voted_for;
-    match term < sent_term || (own && vote.is_committed()) {
-        true => Err(format!("term {term} in place of {sent_term}")),
+    let names_this_node = vote.leader_id.voted_for == sent.leader_id.voted_for;
+    match term < sent_term || (names_this_node && vote.is_committed()) {
+        true => {
+            Err(format!("the returned vote of term {term} does not supersede the vote of term {sent_term}"))
+        }
         false => Ok(()),
     }
 }
 
+/// Returns the vote's term, unless it is more than [`TERMS_AHEAD_MAX`] above `own_term`.
 fn near(vote: &Vote, own_term: u64) -> Result<u64, String> {
     let term = vote.leader_id.term;
     match term > own_term.saturating_add(TERMS_AHEAD_MAX) {
-        true => Err(format!("term {term}, while it is {own_term} here")),
+        true => Err(format!("term {term} is implausibly far ahead of this node's term {own_term}")),
         false => Ok(term),
     }
 }
 
-fn log_id(what: &str, id: LogId, term: u64) -> Believed {
+fn log_id(label: &str, id: LogId, term: u64) -> Believed {
     if id.index() > INDEX_MAX {
-        return Err(format!("{what} at log index {}", id.index()));
+        return Err(format!("{label} has the implausible log index {}", id.index()));
     }
     match term_of(id) > term {
-        true => Err(format!("{what} of term {}, in term {term}", term_of(id))),
+        true => Err(format!("{label} is from term {}, later than the message's term {term}", term_of(id))),
         false => Ok(()),
     }
 }
 
-/// What is refused here never reaches the log. A command of another version is kept, understood or not: the group may
-/// need this copy.
+/// Checks an entry before it reaches the log. A command proposed by another Quorate version is accepted even
+/// if it cannot be decoded, because the group may need this node's copy.
 fn payload(entry: &Entry) -> Believed {
     match &entry.payload {
         EntryPayload::Blank => Ok(()),
         EntryPayload::Normal(proposal) if proposal.len() > COMMAND_BYTES_MAX => {
-            Err("is too large".to_owned())
+            Err("the command is too large".to_owned())
         }
         EntryPayload::Normal(proposal) if proposal.is_of_this_version() => proposal.decode().map(drop),
         EntryPayload::Normal(_) => Ok(()),
@@ -171,13 +185,11 @@ fn payload(entry: &Entry) -> Believed {
 fn membership(members: &Membership<u64, NodeInfo>) -> Believed {
     let configs = members.get_joint_config().clone();
     if configs.is_empty() {
-        return Err("names no voters".to_owned());
+        return Err("the membership has no voters".to_owned());
     }
     let nodes: std::collections::BTreeMap<u64, NodeInfo> =
         members.nodes().map(|(id, node)| (*id, node.clone())).collect();
-    Membership::new(configs, nodes)
-        .map(drop)
-        .map_err(|error| format!("names voters that make no group: {error}"))
+    Membership::new(configs, nodes).map(drop).map_err(|error| format!("the membership is invalid: {error}"))
 }
 
 fn term_of(id: LogId) -> u64 {

@@ -1,297 +1,267 @@
-//! The errors of this module's interface: each says what was attempted, on what, and what to do.
+//! Errors of the `raft` module's public interface.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Why a data directory was not opened. Nothing in it was changed.
+/// Failure to open a data directory. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A setting that cannot work.
+    /// A setting is invalid.
     #[error("{what}")]
     BadOption {
         /// The setting and the rule it breaks.
         what: String,
     },
-    /// The file system does not let this process write there.
+    /// A file system operation failed.
     #[error(
-        "data directory {path}: cannot {attempt}; give this user the right to write there, or choose another data_dir"
+        "data directory {path}: cannot {attempt}; give this user write permission there, or choose \
+         another data_dir"
     )]
     Unwritable {
-        /// The file or directory.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed, such as "create the directory".
         attempt: &'static str,
-        /// The system's words.
         #[source]
         source: io::Error,
     },
-    /// Another process has it.
-    #[error("data directory {path} is in use by another process (pid {holder}); one node, one directory")]
+    /// Another process holds the directory's lock.
+    #[error(
+        "data directory {path} is in use by another process (pid {holder}); each node needs its own \
+         directory"
+    )]
     Locked {
-        /// The directory.
         path: PathBuf,
-        /// Process id the holder wrote, or `?`.
+        /// The process id in the lock file, or `?`.
         holder: String,
     },
-    /// It holds something that is not a node's state.
+    /// The directory contains files that do not belong to Quorate.
     #[error(
-        "data directory {path} is not a Quorate directory: it holds {found}; choose an empty directory or the right one"
+        "data directory {path} is not a Quorate directory: it contains {found}; set data_dir to an \
+         empty directory or to this node's directory"
     )]
     Foreign {
-        /// The directory.
         path: PathBuf,
-        /// Name of the first thing found.
+        /// The name of the first unexpected file.
         found: String,
     },
-    /// It belongs to another node.
+    /// The directory belongs to another node.
     #[error(
         "data directory {path} belongs to node {found}, but node_id is {configured}; correct one of them, and never copy a directory between nodes"
     )]
     OtherNode {
-        /// The directory.
         path: PathBuf,
-        /// Id in the directory.
+        /// The node id stored in the directory.
         found: u64,
-        /// Id in the configuration.
         configured: u64,
     },
-    /// It belongs to another group.
+    /// The directory belongs to another group.
     #[error(
         "data directory {path} belongs to group {found:?}, but group is {configured:?}; correct one of them"
     )]
     OtherGroup {
-        /// The directory.
         path: PathBuf,
-        /// Group in the directory.
+        /// The group name stored in the directory.
         found: String,
-        /// Group in the configuration.
         configured: String,
     },
-    /// A newer program wrote it.
+    /// A newer Quorate version wrote the directory in a format that this version cannot read.
     #[error(
-        "data directory {path} has format {found}, written by quorate {version}; this program reads up to {supported}: run quorate {version} or newer"
+        "data directory {path} has format {found}, written by quorate {version}; this version reads \
+         formats up to {supported}: run quorate {version} or newer"
     )]
     NewerFormat {
-        /// The directory.
         path: PathBuf,
-        /// Format in the directory.
+        /// The format of the directory.
         found: u32,
-        /// Newest format this program reads.
+        /// The newest format that this version reads.
         supported: u32,
-        /// Version that wrote it.
+        /// The Quorate version that wrote the directory.
         version: String,
     },
-    /// What was written is not what is read.
+    /// The stored data failed an integrity check.
     #[error(
-        "data directory {path} is damaged: {what}. Nothing was repaired. This node must not vote with it: keep a copy, then replace this node under a new id (quorate nodes replace)"
+        "data directory {path} is damaged: {what}. Nothing was repaired. This node must not vote \
+         with damaged data: keep a copy, then replace this node under a new id (quorate nodes \
+         replace)"
     )]
     Corrupt {
-        /// The directory or file.
+        /// The damaged directory or file.
         path: PathBuf,
-        /// What does not fit.
+        /// The check that failed.
         what: String,
     },
-    /// No room to write.
+    /// The disk has too little free space.
     #[error("data directory {path}: {free} bytes free, at least {needed} are needed; free some space")]
     DiskFull {
-        /// The directory.
         path: PathBuf,
-        /// Free bytes now.
+        /// Free space, in bytes.
         free: u64,
-        /// Free bytes needed.
+        /// Required free space, in bytes.
         needed: u64,
     },
-    /// Certificates of the node port.
+    /// The node port's certificates cannot be used.
     #[error("node certificate: {what}")]
     Tls {
-        /// File and reason.
+        /// The file and the reason.
         what: String,
     },
-    /// The consensus library did not start.
+    /// openraft failed to start.
     #[error("raft did not start: {what}")]
-    Start {
-        /// Its words.
-        what: String,
-    },
+    Start { what: String },
 }
 
-/// Why a proposal has no outcome.
+/// Failure of a proposal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Not proposed: this node is not the leader (of the expected term).
+    /// Not proposed: this node is not the leader, or not in the expected term.
     #[error("this node is not the leader{}", said(.leader))]
     NotLeader {
-        /// Who is, as far as this node knows.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
-    /// Not proposed: this leader has not heard from a majority lately.
-    #[error("no majority of the nodes answers")]
+    /// Not proposed: this leader has had no recent response from a majority.
+    #[error("no quorum: a majority of the nodes is not responding")]
     NoQuorum,
-    /// Not proposed: too large for one log entry.
-    #[error("the command has {bytes} bytes, {limit} are allowed")]
+    /// Not proposed: the command is too large for one log entry.
+    #[error("the command has {bytes} bytes; the limit is {limit}")]
     TooLarge {
-        /// Its encoded size.
+        /// The encoded size.
         bytes: usize,
-        /// The limit.
         limit: usize,
     },
-    /// Not proposed: it cannot be encoded.
+    /// Not proposed: the command cannot be encoded.
     #[error("the command cannot be encoded: {what}")]
-    Encode {
-        /// The encoder's words.
-        what: String,
-    },
-    /// Proposed, and it may be committed now, later or never.
-    #[error("the command's fate is unknown: {what}")]
+    Encode { what: String },
+    /// The command was proposed, but whether it is or will be committed is unknown.
+    #[error("the command may or may not have been committed: {what}")]
     Unknown {
-        /// What happened instead of an answer.
+        /// The reason why no result arrived.
         what: String,
     },
 }
 
 impl ProposeError {
-    /// Whether the command is certainly not in the log.
+    /// Returns whether the command is certainly not in the log.
     pub fn is_definite(&self) -> bool {
         !matches!(self, ProposeError::Unknown { .. })
     }
 }
 
-/// Why a read barrier was not passed.
+/// Failure of a read barrier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Nobody leads, as far as this node knows.
+    /// This node knows of no leader.
     #[error("no leader is known")]
     NoLeader,
-    /// The leader could not be asked, or is none any more.
-    #[error("leader {leader} did not answer: {what}")]
+    /// The leader is unreachable or has lost leadership.
+    #[error("leader {leader} did not respond: {what}")]
     LeaderUnreachable {
-        /// The node asked.
         leader: u64,
-        /// Its answer or the transport's.
+        /// The error from the leader or from the transport.
         what: String,
     },
     /// This leader could not confirm its leadership in time.
-    #[error("no majority of the nodes answers")]
+    #[error("no quorum: a majority of the nodes is not responding")]
     NoQuorum,
-    /// This node has not applied up to that index in time.
-    #[error("log index {index} is not applied here yet (at {applied})")]
+    /// This node did not apply the log up to the read index in time.
+    #[error("this node has not applied log index {index} yet (it is at {applied})")]
     Behind {
-        /// Index to be applied.
+        /// The read index.
         index: u64,
-        /// Newest applied index.
+        /// The last applied index.
         applied: u64,
     },
-    /// This node's raft has stopped.
+    /// Raft has stopped on this node.
     #[error("raft has stopped: {what}")]
-    Stopped {
-        /// Why.
-        what: String,
-    },
+    Stopped { what: String },
 }
 
-/// Why a group was not initialised.
+/// Failure to initialise a group.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    /// There is a group already; a second `init` would make two.
+    /// A group already exists, and a second `init` would create another.
     #[error(
-        "node {node} already belongs to an initialised group; nothing was changed. `quorate nodes add` adds nodes to it"
+        "node {node} already belongs to an initialised group; nothing was changed. To add nodes to \
+         that group, use `quorate nodes add`"
     )]
     AlreadyInitialised {
-        /// The node that says so.
+        /// The node that belongs to a group.
         node: u64,
     },
-    /// The list lacks this node or names it wrongly.
-    #[error("this is node {node} of incarnation {incarnation}: the list of members must name it so")]
-    NotThisNode {
-        /// This node.
-        node: u64,
-        /// Its incarnation.
-        incarnation: String,
-    },
-    /// A named node does not answer.
-    #[error("node {node} at {address} does not answer: {what}; start it, or correct its address")]
+    /// The member list omits this node or gives the wrong incarnation for it.
+    #[error("the member list must include this node: id {node}, incarnation {incarnation}")]
+    NotThisNode { node: u64, incarnation: String },
+    /// A listed node does not respond.
+    #[error("node {node} at {address} is not responding: {what}; start it, or correct its address")]
     Unreachable {
-        /// The node.
         node: u64,
-        /// Where it was dialled.
         address: String,
-        /// The transport's words.
+        /// The transport error.
         what: String,
     },
-    /// Someone else listens at that address.
-    #[error("at {address}, meant to be node {node}, answers {found}")]
+    /// A different node listens at the listed address.
+    #[error("expected node {node} at {address}, but found {found}")]
     OtherNode {
-        /// The node meant.
+        /// The expected node.
         node: u64,
-        /// Where it was dialled.
         address: String,
-        /// Who answers.
+        /// A description of the node that responded.
         found: String,
     },
-    /// The library or the disk refused.
-    #[error("the group could not be made: {what}")]
-    Failed {
-        /// Why.
-        what: String,
-    },
+    /// Any other failure, such as an openraft or disk error.
+    #[error("the group could not be created: {what}")]
+    Failed { what: String },
 }
 
-/// Why a change of the membership was not made.
+/// Failure of a membership change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Only the leader changes the membership.
+    /// Only the leader can change the membership.
     #[error("this node is not the leader{}", said(.leader))]
     NotLeader {
-        /// Who is, as far as this node knows.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
-    /// This leader has not heard from a majority lately.
-    #[error("no majority of the nodes answers")]
+    /// This leader has had no recent response from a majority.
+    #[error("no quorum: a majority of the nodes is not responding")]
     NoQuorum,
-    /// Refused, with the reason; nothing changed.
+    /// The change was refused, and the membership is unchanged.
     #[error("{what}")]
     Refused {
         /// The reason.
         what: String,
     },
-    /// Another change is on its way.
-    #[error("another change of the membership is under way; try again when it is done")]
+    /// Another change is in progress.
+    #[error("another membership change is in progress; try again when it has finished")]
     Busy,
-    /// A part was done, and the rest can be asked for again.
+    /// The change is partly done. Repeating the request continues it.
     #[error("{what}")]
     Unfinished {
-        /// What is missing.
+        /// The part that remains.
         what: String,
     },
-    /// It may be committed now, later or never: look at the membership.
-    #[error("the change's fate is unknown: {what}; look at the membership before trying again")]
+    /// Whether the change is or will be committed is unknown. The caller should read the membership.
+    #[error(
+        "the membership change may or may not have been committed: {what}; check the membership \
+         before trying again"
+    )]
     Unknown {
-        /// What happened instead of an answer.
+        /// The reason why no result arrived.
         what: String,
     },
 }
 
-/// Why a peer has no channel.
+/// Failure to get a channel to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// The membership does not name it.
+    /// The node is not in the membership.
     #[error("node {node} is not a member of this group")]
-    Unknown {
-        /// The node.
-        node: u64,
-    },
-    /// What the membership says about it cannot be dialled.
-    #[error("node {node}: address {address:?} cannot be dialled: {what}")]
-    Address {
-        /// The node.
-        node: u64,
-        /// Its address.
-        address: String,
-        /// What is wrong with it.
-        what: String,
-    },
+    Unknown { node: u64 },
+    /// The node's entry in the membership cannot be used to connect.
+    #[error("node {node}: cannot connect to address {address:?}: {what}")]
+    Address { node: u64, address: String, what: String },
 }
 
 fn said(leader: &Option<u64>) -> String {
-    leader.map_or_else(|| "; no leader is known".to_owned(), |id| format!("; node {id} is"))
+    leader.map_or_else(|| "; no leader is known".to_owned(), |id| format!("; the leader is node {id}"))
 }

@@ -1,8 +1,9 @@
-//! Who calls whom: the metadata of every call between nodes, and the check of it (P9).
+//! The gate: the identity metadata on every call between nodes, and the receiver's check of it (P9).
 //!
-//! A call names the group, its generation, and both ends by id *and* incarnation. The receiver refuses what does not
-//! fit its own directory and the membership it knows. So a node whose directory was wiped is neither believed nor
-//! asked under its old id: its peers name, and expect, the incarnation that is gone.
+//! A call carries the group name, the group's generation, and the id and incarnation of both caller and
+//! receiver. The receiver rejects a call that does not match its own data directory and the membership that
+//! it knows. A node whose directory was wiped can therefore neither make nor receive calls under its old id,
+//! because its peers still expect the old incarnation.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,32 +19,30 @@ use super::tls;
 use super::types::Types;
 use crate::mistake::{Mistake, planted};
 
-/// Name of the refusal in a status' metadata, for the caller's own log.
+/// Metadata key of a rejection's reason code. The caller uses it to recognize a rejection by the gate.
 const REASON: &str = "quorate-reason";
 
-/// Who this node is, on the wire.
+/// This node's identity in calls between nodes.
 pub struct Me {
-    /// Id in the group.
     pub node_id: u64,
-    /// The group.
     pub group: String,
-    /// Name of the data directory.
+    /// The random id of the data directory.
     pub incarnation: String,
-    /// Which rebuild of the group it belongs to; 0 before it belongs to any.
+    /// The group's generation, which each disaster recovery increments; 0 until this node joins a group.
     pub generation: AtomicU64,
-    /// Whether peers must show certificates.
+    /// Whether peers must present certificates.
     pub tls: bool,
-    /// Set when a member of the group has called this node by the name of another data directory.
+    /// Set once a member of the group has addressed this node by a different incarnation.
     pub wiped: OnceLock<Wiped>,
 }
 
-/// A node of a group under whose number this one runs with another data directory: the group is there, and has another way
-/// to take this node in than a second `init`.
+/// Evidence that this node's id belongs to an existing group, but with a different data directory. The node
+/// must rejoin through `nodes replace`, not through a second `init`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wiped {
-    /// This node.
+    /// This node's id.
     pub node: u64,
-    /// Who called it.
+    /// The peer that addressed this node by its old incarnation.
     pub by: u64,
 }
 
@@ -52,23 +51,24 @@ impl fmt::Display for Wiped {
         let Wiped { node, by } = self;
         write!(
             f,
-            "node {node} is a member of a group already, and its data directory was wiped or replaced: node {by} calls it by \
-             the name of the old one. To take it in again, set a `node_id` that was never used, empty `data_dir`, start \
-             it, and tell node {by}: `quorate nodes replace {node} NEW_ID=HOST:PORT`"
+            "node {node} is already a member of a group, but its data directory was wiped or \
+             replaced: node {by} still expects the old one. To rejoin, set a `node_id` that was never \
+             used, empty `data_dir`, start the node, and run this against node {by}: `quorate nodes \
+             replace {node} NEW_ID=HOST:PORT`"
         )
     }
 }
 
-/// A peer that has passed the gate.
+/// A caller whose identity the gate has accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Its id, certified when the node port uses TLS.
+    /// The caller's id. If the node port uses TLS, the caller's certificate has confirmed it.
     pub node_id: u64,
-    /// Its incarnation, the one that the membership names.
+    /// The caller's incarnation, which matches the membership.
     pub incarnation: String,
 }
 
-/// Attaches to a call who makes it and whom it is for.
+/// An interceptor that adds the identities of caller and receiver to each outgoing call.
 #[derive(Clone)]
 pub struct Stamp {
     me: Arc<Me>,
@@ -76,7 +76,8 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// For calls from this node to `node_id` of that incarnation. `None` when the incarnation is no plain text.
+    /// Creates the interceptor for calls to the given node and incarnation. Returns `None` if a name is not
+    /// valid in ASCII metadata.
     pub fn new(me: Arc<Me>, node_id: u64, incarnation: &str) -> Option<Self> {
         let text = |text: &str| AsciiMetadataValue::try_from(text).ok();
         let fixed = [
@@ -101,7 +102,7 @@ impl Interceptor for Stamp {
     }
 }
 
-/// What a call says about itself.
+/// The identities that an incoming call claims.
 struct Claim<'a> {
     generation: u64,
     from: u64,
@@ -109,7 +110,7 @@ struct Claim<'a> {
     to_incarnation: &'a str,
 }
 
-/// The checking end.
+/// The check of the identities on incoming calls.
 #[derive(Clone)]
 pub struct Gate {
     me: Arc<Me>,
@@ -117,19 +118,18 @@ pub struct Gate {
     raft: openraft::Raft<Types, super::machine::Machine>,
 }
 
-/// What kind of call is checked: they differ in what an unknown caller may do.
+/// The kind of an incoming call, which determines whether a non-member may make it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
-    /// From whoever leads: a lagging node may not know it yet.
+    /// A call from a leader. The sender may be unknown, because this node may lag behind.
     Leading,
-    /// A candidate's: one that was removed has no say any more.
+    /// A call from a candidate. The sender may be unknown, but must not be a removed member.
     Voting,
-    /// Anything else: for members only.
+    /// Any other call. The sender must be a current member.
     Member,
 }
 
 impl Gate {
-    /// Of an open node.
     pub fn new(
         me: Arc<Me>,
         applied: Arc<Applied>,
@@ -138,7 +138,7 @@ impl Gate {
         Gate { me, applied, raft }
     }
 
-    /// The caller, or the refusal that says what does not fit. The second value is the generation it belongs to.
+    /// Returns the caller and its generation, or a rejection that names the mismatch.
     pub fn admit<T>(&self, call: Call, request: &Request<T>) -> Result<(Peer, u64), Status> {
         let claim = self.claim(request.metadata())?;
         self.certified(request, claim.from)?;
@@ -148,7 +148,8 @@ impl Gate {
             return Err(refuse(
                 "GENERATION",
                 format!(
-                    "node {} is of generation {generation} of group {}, the call of {}",
+                    "node {} belongs to generation {generation} of group {}, but the caller belongs \
+                     to generation {}",
                     self.me.node_id, self.me.group, claim.generation
                 ),
             ));
@@ -164,12 +165,15 @@ impl Gate {
         if group != me.group {
             return Err(refuse(
                 "GROUP",
-                format!("this is a node of group {}, the call is for {group}", me.group),
+                format!("this node belongs to group {}, but the call is for group {group}", me.group),
             ));
         }
         let to = number(metadata, "quorate-to")?;
         if to != me.node_id {
-            return Err(refuse("NODE", format!("this is node {}, the call is for node {to}", me.node_id)));
+            return Err(refuse(
+                "NODE",
+                format!("this is node {}, but the call is for node {to}", me.node_id),
+            ));
         }
         Ok(Claim {
             generation: number(metadata, "quorate-generation")?,
@@ -179,8 +183,8 @@ impl Gate {
         })
     }
 
-    /// Whether the caller means this very data directory. Asked behind the certificate: what is remembered here keeps this
-    /// node from founding a group.
+    /// Checks that the call is addressed to this node's incarnation. This must run after the certificate
+    /// check, because a mismatch is remembered and prevents this node from initialising a group.
     fn known_here(&self, claim: &Claim<'_>) -> Result<(), Status> {
         let (me, known_as) = (&self.me, claim.to_incarnation);
         if known_as == me.incarnation {
@@ -190,8 +194,8 @@ impl Gate {
         Err(refuse(
             "INCARNATION",
             format!(
-                "node {} has incarnation {}, its peers know it as {known_as}: its data directory was wiped or replaced; \
-                 replace it under a new id (quorate nodes replace)",
+                "node {} has incarnation {}, but its peers expect {known_as}: its data directory was \
+                 wiped or replaced; replace it under a new id (quorate nodes replace)",
                 me.node_id, me.incarnation
             ),
         ))
@@ -207,15 +211,15 @@ impl Gate {
             return Ok(());
         }
         let needed = tls::name_of(from, &self.me.group);
-        Err(Status::permission_denied(format!("the certificate shown is not that of {needed}")))
+        Err(Status::permission_denied(format!("the caller's certificate was not issued for {needed}")))
     }
 
     fn known(&self, call: Call, claim: &Claim<'_>) -> Result<(), Status> {
         let effective = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let member = effective.get_node(&claim.from).map(|node| node.incarnation.clone());
-        let ever = self.applied.member_ever(claim.from);
-        let Some(expected) = member.clone().or_else(|| ever.clone()) else {
-            // Nobody this node has heard of. It may be behind, or new itself.
+        let recorded = self.applied.member_ever(claim.from);
+        let Some(expected) = member.clone().or_else(|| recorded.clone()) else {
+            // The caller is unknown to this node, which may be lagging or newly added.
             return match call {
                 Call::Leading | Call::Voting => Ok(()),
                 Call::Member => Err(refuse("NOT_A_MEMBER", format!("node {} is not a member", claim.from))),
@@ -225,8 +229,9 @@ impl Gate {
             return Err(refuse(
                 "INCARNATION",
                 format!(
-                    "node {} is known as incarnation {expected}, the call comes from {}: its data directory was \
-                     wiped or replaced; replace it under a new id (quorate nodes replace)",
+                    "node {} should have incarnation {expected}, but called with {}: its data \
+                     directory was wiped or replaced; replace it under a new id (quorate nodes \
+                     replace)",
                     claim.from, claim.from_incarnation
                 ),
             ));
@@ -247,13 +252,13 @@ impl Interceptor for Gate {
     }
 }
 
-/// Whether a status is a refusal by the gate, which repeating does not mend.
+/// Returns whether a status is a rejection by the gate, which a retry will not fix.
 pub fn is_refusal(status: &Status) -> bool {
     status.metadata().get(REASON).is_some() || status.code() == tonic::Code::PermissionDenied
 }
 
-fn refuse(reason: &'static str, what: String) -> Status {
-    let mut status = Status::failed_precondition(what);
+fn refuse(reason: &'static str, message: String) -> Status {
+    let mut status = Status::failed_precondition(message);
     status.metadata_mut().insert(REASON, AsciiMetadataValue::from_static(reason));
     status
 }
@@ -262,7 +267,8 @@ fn text<'a>(metadata: &'a MetadataMap, key: &'static str) -> Result<&'a str, Sta
     let value = metadata.get(key).and_then(|value| value.to_str().ok());
     value.ok_or_else(|| {
         Status::invalid_argument(format!(
-            "this is a node's port for other nodes, and {key} is missing: clients call its client port"
+            "this is the node port, which only other nodes may call ({key} is missing); clients must \
+             use the client port"
         ))
     })
 }

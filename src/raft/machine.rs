@@ -1,6 +1,7 @@
-//! The state machine: the replicated state in memory, rebuilt from the snapshot and the rest of the log.
+//! The state machine: the replicated state in memory, rebuilt at startup from the snapshot and the log after
+//! it.
 //!
-//! Readers share one lock with `apply`; nothing is cloned but for a snapshot.
+//! Readers and `apply` share one lock. The state is cloned only for a snapshot, a backup or a hash.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,10 +20,11 @@ use super::types::{LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types
 use crate::core::replicated::{Outcome, State};
 use crate::mistake::{Mistake, planted};
 
-/// Format of snapshots and backups. A newer one is refused, an older one converted where this is raised.
+/// Format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
+/// must be converted on reading.
 pub const SNAPSHOT_FORMAT: u32 = 1;
 
-/// What has been applied, for readers and for the state machine itself.
+/// The applied state, shared by the state machine and its readers.
 pub struct Applied {
     inner: RwLock<Inner>,
     index: watch::Sender<u64>,
@@ -39,55 +41,52 @@ struct Inner {
 /// The content of a snapshot.
 #[derive(Serialize, Deserialize)]
 pub struct Image {
-    /// [`SNAPSHOT_FORMAT`] of the writer.
+    /// The writer's [`SNAPSHOT_FORMAT`].
     pub format: u32,
-    /// Version of the program that wrote it.
+    /// The writer's Quorate version.
     pub version: String,
-    /// Incarnation of every node that was ever a member: ids are never reused.
+    /// The incarnation of every node that was ever a member, kept so that ids are never reused.
     pub members_ever: BTreeMap<u64, String>,
-    /// The state.
     pub state: State,
 }
 
 impl Applied {
-    /// Nothing applied yet.
     pub fn new() -> Arc<Self> {
         Arc::new(Applied { inner: RwLock::default(), index: watch::channel(0).0 })
     }
 
-    /// Looks at the state. Keep it short: `apply` waits.
-    pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        look(&self.lock().state)
+    /// Runs `reader` on the state. It must be quick, because it blocks `apply`.
+    pub fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
+        reader(&self.lock().state)
     }
 
-    /// Newest applied index.
+    /// Returns a watch of the last applied index.
     pub fn index(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
 
-    /// Newest applied log id.
+    /// Returns the last applied log id.
     pub fn last(&self) -> Option<LogId> {
         self.lock().last
     }
 
-    /// Newest applied membership.
+    /// Returns the last applied membership.
     pub fn membership(&self) -> StoredMembership {
         self.lock().membership.clone()
     }
 
-    /// The incarnation under which `node` is or was a member.
+    /// Returns the incarnation with which `node` is or was a member.
     pub fn member_ever(&self, node: u64) -> Option<String> {
         self.lock().members_ever.get(&node).cloned()
     }
 
-    /// The whole state, and the log id it is of.
+    /// Returns a copy of the state, with its log id and membership.
     pub fn image(&self) -> (Image, Option<LogId>, StoredMembership) {
         let inner = self.lock();
         let image = Image::of(inner.state.clone(), inner.members_ever.clone());
         (image, inner.last, inner.membership.clone())
     }
 
-    /// Applies one entry.
     pub fn apply(&self, entry: &openraft::alias::EntryOf<Types>) -> io::Result<Option<Outcome>> {
         let index = entry.log_id.index();
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
@@ -97,9 +96,9 @@ impl Applied {
         let outcome = match &entry.payload {
             EntryPayload::Blank => None,
             EntryPayload::Normal(proposal) => {
-                let command = proposal.decode().map_err(|what| {
-                    tracing::error!(index, "{what}");
-                    io::Error::new(io::ErrorKind::Unsupported, format!("log index {index}: {what}"))
+                let command = proposal.decode().map_err(|reason| {
+                    tracing::error!(index, "{reason}");
+                    io::Error::new(io::ErrorKind::Unsupported, format!("log index {index}: {reason}"))
                 })?;
                 Some(inner.state.apply(index, &command))
             }
@@ -108,7 +107,7 @@ impl Applied {
                     inner.members_ever.insert(*id, node.incarnation.clone());
                 }
                 inner.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                // Agreement counts the voters that the same log names (P2).
+                // The majority for failure verdicts is counted over the voters that this same log names (P2).
                 let incarnation = |id: u64| membership.get_node(&id).map(|node| node.incarnation.clone());
                 let voters =
                     membership.voter_ids().filter_map(|id| incarnation(id).map(|i| (id, i))).collect();
@@ -122,7 +121,7 @@ impl Applied {
         Ok(outcome)
     }
 
-    /// Makes the state large: some 100 bytes for each of `count` members that never were.
+    /// Enlarges the state by about 100 bytes for each fictitious member id from 1,000 to `count`.
     #[cfg(test)]
     pub fn stuff(&self, count: u64) {
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
@@ -142,13 +141,13 @@ impl Applied {
     }
 
     fn lock(&self) -> std::sync::RwLockReadGuard<'_, Inner> {
-        // A panic in `apply` stops raft and with it the node; until then readers see what was there.
+        // A panic in `apply` stops Raft and then the node. Until then, readers see the state as it was left.
         self.inner.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Image {
-    /// Of a state, as this program writes it.
+    /// Wraps a state with the current format and Quorate version.
     pub fn of(mut state: State, members_ever: BTreeMap<u64, String>) -> Self {
         if planted(Mistake::BlockForgottenInSnapshot) {
             state.blocks.clear();
@@ -159,12 +158,13 @@ impl Image {
         Self { format: SNAPSHOT_FORMAT, version: env!("CARGO_PKG_VERSION").to_owned(), members_ever, state }
     }
 
-    /// MessagePack with named fields.
+    /// Encodes the snapshot as MessagePack with named fields.
     pub fn encode(&self) -> io::Result<Bytes> {
         Ok(Bytes::from(rmp_serde::to_vec_named(self).map_err(io::Error::other)?))
     }
 
-    /// Says which version is needed when this one cannot read it (`Unsupported`); `InvalidData`: nobody can.
+    /// Decodes a snapshot. The error kind is `Unsupported` if another Quorate version is needed (the message
+    /// names it), and `InvalidData` if the bytes are corrupt.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         #[derive(Deserialize)]
         struct Label {
@@ -174,26 +174,27 @@ impl Image {
         let damaged =
             |error: rmp_serde::decode::Error| io::Error::new(io::ErrorKind::InvalidData, short(&error));
         let label: Label = rmp_serde::from_slice(bytes).map_err(damaged)?;
-        let newer = |why: String| {
-            let by = version(&label.version);
-            let what = format!(
-                "a snapshot by quorate {by} is not understood by quorate {} ({why}); run {by} or newer here",
+        let unsupported = |reason: String| {
+            let writer = version(&label.version);
+            let message = format!(
+                "quorate {} cannot read a snapshot written by quorate {writer} ({reason}); run {writer} or \
+                 newer on this node",
                 env!("CARGO_PKG_VERSION"),
             );
-            io::Error::new(io::ErrorKind::Unsupported, what)
+            io::Error::new(io::ErrorKind::Unsupported, message)
         };
         if label.format > SNAPSHOT_FORMAT {
-            return Err(newer(format!("format {}", label.format)));
+            return Err(unsupported(format!("format {}", label.format)));
         }
         rmp_serde::from_slice(bytes).map_err(|error| match label.version == env!("CARGO_PKG_VERSION") {
-            // What this very version wrote, it reads.
+            // This version can read whatever it wrote, so the bytes must be corrupt.
             true => damaged(error),
-            false => newer(short(&error)),
+            false => unsupported(short(&error)),
         })
     }
 }
 
-/// openraft's end of it.
+/// openraft's interface to the applied state.
 pub struct Machine {
     store: Arc<Store>,
     applied: Arc<Applied>,
@@ -209,7 +210,7 @@ impl Machine {
     }
 }
 
-/// Builds one snapshot of the state as it was when asked.
+/// Builder of one snapshot, from a copy of the state taken when the builder was requested.
 pub struct Builder {
     store: Arc<Store>,
     image: Arc<Image>,
@@ -259,7 +260,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
-        // Decoded first: what cannot be understood must not replace what can.
+        // Decode before saving, so that an unreadable snapshot never replaces a readable one.
         let image = Image::decode(&data)?;
         self.store.save_snapshot(meta, &data).await?;
         self.applied.install(meta, image);
@@ -273,10 +274,10 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// The beginning of what is wrong: behind it may stand every key that there is.
+/// Returns the start of a decoding error. The full text may list every known field name.
 fn short(error: &rmp_serde::decode::Error) -> String {
-    const MOST: usize = 300;
+    const BYTES_MAX: usize = 300;
     let mut text = error.to_string();
-    text.truncate(text.floor_char_boundary(MOST));
+    text.truncate(text.floor_char_boundary(BYTES_MAX));
     text
 }

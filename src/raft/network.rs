@@ -22,19 +22,20 @@ use super::types::{NodeInfo, Snapshot, Types, Vote};
 use crate::proto::raft::v1::raft_client::RaftClient;
 use crate::proto::raft::v1::{Frame, SnapshotPart, snapshot_part};
 
-/// Largest message that a node accepts: replication stays near 1 MiB, one entry below 64 KiB.
+/// Largest message that a node accepts. A replication batch is cut off once it reaches 1 MiB, and one command
+/// is at most 1 MiB.
 pub const MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// One part of a snapshot on the wire.
+/// Size of one part of a streamed snapshot.
 const PART_BYTES: usize = 256 * 1024;
 
-/// Makes the clients that openraft asks for.
+/// Factory of the peer clients that openraft requests.
 pub struct Factory {
     peers: Arc<Peers>,
-    /// Deadline of a call that carries entries: the follower syncs its disk before it answers.
+    /// Timeout of a call that carries entries. It allows for the follower's disk sync before the response.
     append_timeout: Duration,
 }
 
-/// openraft's client for one peer and purpose.
+/// openraft's client for one peer and one kind of traffic.
 pub struct Client {
     target: u64,
     node: NodeInfo,
@@ -44,7 +45,6 @@ pub struct Client {
 }
 
 impl Factory {
-    /// Over these connections.
     pub fn new(peers: Arc<Peers>, append_timeout: Duration) -> Self {
         Factory { peers, append_timeout }
     }
@@ -85,7 +85,7 @@ impl Client {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// One call: encoded, bounded in time here and at the other end, and its end remembered.
+    /// Makes one call with a timeout that both ends enforce, and records its result in the peer's status.
     async fn call<Q, A, F>(
         &self,
         action: RPCTypes,
@@ -101,17 +101,21 @@ impl Client {
         let body = rmp_serde::to_vec_named(message).map_err(|error| NetworkError::new(&error))?;
         let mut request = Request::new(Frame { body });
         request.set_timeout(limit);
-        let answer = match tokio::time::timeout(limit, send(self.connect()?, request)).await {
-            Ok(Ok(answer)) => answer.into_inner(),
+        let response = match tokio::time::timeout(limit, send(self.connect()?, request)).await {
+            Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return Err(self.trouble(action, limit, &status)),
             Err(_) => {
-                return Err(self.trouble(action, limit, &Status::deadline_exceeded("no answer in time")));
+                return Err(self.trouble(
+                    action,
+                    limit,
+                    &Status::deadline_exceeded("no response within the timeout"),
+                ));
             }
         };
-        self.read(&answer)
+        self.read(&response)
     }
 
-    /// Asks for a vote, or whether there would be one.
+    /// Sends a vote or pre-vote request and validates the response.
     async fn ask_vote<F>(
         &self,
         rpc: &VoteRequest<Types>,
@@ -121,29 +125,30 @@ impl Client {
     where
         F: Future<Output = Result<tonic::Response<Frame>, Status>>,
     {
-        let answer = self.call(RPCTypes::Vote, rpc, limit, send).await?;
-        self.believed(believe::vote_answer(rpc, &answer))?;
-        Ok(answer)
+        let response = self.call(RPCTypes::Vote, rpc, limit, send).await?;
+        self.believed(believe::vote_answer(rpc, &response))?;
+        Ok(response)
     }
 
-    /// A peer's answer, if it makes sense.
-    fn read<A: DeserializeOwned>(&self, answer: &Frame) -> Result<A, RPCError<Types>> {
+    /// Records that the peer responded, and decodes the response.
+    fn read<A: DeserializeOwned>(&self, response: &Frame) -> Result<A, RPCError<Types>> {
         self.peers.answered(self.target);
-        rmp_serde::from_slice(&answer.body).map_err(|error| self.nonsense(&error.to_string()))
+        rmp_serde::from_slice(&response.body).map_err(|error| self.nonsense(&error.to_string()))
     }
 
-    /// Refuses an answer that the library must not see.
-    fn believed(&self, judged: Result<(), String>) -> Result<(), RPCError<Types>> {
-        judged.map_err(|what| self.nonsense(&what))
+    /// Turns a failed validation into an RPC error, so that openraft never sees the response.
+    fn believed(&self, validation: Result<(), String>) -> Result<(), RPCError<Types>> {
+        validation.map_err(|reason| self.nonsense(&reason))
     }
 
-    /// Asking again at once would not help.
-    fn nonsense(&self, what: &str) -> RPCError<Types> {
-        let what = format!("its answer is not believed: {what}");
-        self.peers.failed(self.target, what.clone());
-        RPCError::Unreachable(Unreachable::from_string(what))
+    /// Records an invalid response. The error is `Unreachable` so that openraft backs off before it retries.
+    fn nonsense(&self, reason: &str) -> RPCError<Types> {
+        let reason = format!("the peer sent an invalid response: {reason}");
+        self.peers.failed(self.target, reason.clone());
+        RPCError::Unreachable(Unreachable::from_string(reason))
     }
 
+    /// Records a failed call and converts its status to openraft's error.
     fn trouble(&self, action: RPCTypes, timeout: Duration, status: &Status) -> RPCError<Types> {
         self.peers.failed(self.target, say(status));
         match status.code() {
@@ -154,7 +159,7 @@ impl Client {
                 timeout,
             }),
             Code::Unavailable => RPCError::Unreachable(Unreachable::from_string(say(status))),
-            // A refusal stays one until somebody acts: asking again at once would not help.
+            // A rejection by the gate lasts until an operator acts, so openraft should back off.
             _ if gate::is_refusal(status) => RPCError::Unreachable(Unreachable::from_string(say(status))),
             _ => RPCError::Network(NetworkError::from_string(say(status))),
         }
@@ -162,30 +167,32 @@ impl Client {
 }
 
 impl Client {
-    /// Refuses the answer of a follower that no longer has what it acknowledged in this term: its directory was put
-    /// back from an older copy. The library would go on counting it as having those entries (and panics where its
-    /// debug assertions are on).
+    /// Records what a follower acknowledges, and rejects the response if the follower has lost an entry that
+    /// it acknowledged in this term. That happens when its data directory is restored from an older copy.
+    /// openraft would keep counting the lost entries as replicated, and panics if its debug assertions are
+    /// on.
     fn remembers(
         &self,
         rpc: &AppendEntriesRequest<Types>,
-        answer: &AppendEntriesResponse<Types>,
+        response: &AppendEntriesResponse<Types>,
     ) -> Result<(), RPCError<Types>> {
         let term = rpc.vote.leader_id.term;
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        let upto = match answer {
+        let upto = match response {
             AppendEntriesResponse::Success => last,
             AppendEntriesResponse::PartialSuccess(upto) => *upto,
             AppendEntriesResponse::HigherVote(_) => None,
             AppendEntriesResponse::Conflict => {
                 let lost = rpc.prev_log_id.filter(|at| self.peers.has_acknowledged(self.target, term, at));
                 let Some(lost) = lost else { return Ok(()) };
-                let what = format!(
-                    "it no longer has log entry {}, which it acknowledged: its data directory was put back from an \
-                     older copy; replace it under a new id (quorate nodes replace)",
+                let message = format!(
+                    "the peer no longer has log entry {}, which it acknowledged: its data directory \
+                     was restored from an older copy; replace it under a new id (quorate nodes \
+                     replace)",
                     lost.index()
                 );
-                self.peers.failed(self.target, what.clone());
-                return Err(RPCError::Unreachable(Unreachable::from_string(what)));
+                self.peers.failed(self.target, message.clone());
+                return Err(RPCError::Unreachable(Unreachable::from_string(message)));
             }
         };
         if let Some(upto) = upto {
@@ -195,15 +202,15 @@ impl Client {
     }
 }
 
-/// Code and words of a status, with the transport's cause when there is one.
+/// Formats a status as its code, its message and the chain of underlying transport errors.
 pub fn say(status: &Status) -> String {
-    let mut said = format!("{:?}: {}", status.code(), status.message());
+    let mut text = format!("{:?}: {}", status.code(), status.message());
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
-        said.push_str(&format!(": {error}"));
+        text.push_str(&format!(": {error}"));
         cause = error.source();
     }
-    said
+    text
 }
 
 impl RaftNetworkV2<Types> for Client {
@@ -215,14 +222,14 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let limit = if rpc.entries.is_empty() { option.soft_ttl() } else { self.append_timeout };
-        let answer = self
+        let response = self
             .call(RPCTypes::AppendEntries, &rpc, limit, |mut client, request| async move {
                 client.append(request).await
             })
             .await?;
-        self.believed(believe::append_answer(&rpc, &answer))?;
-        self.remembers(&rpc, &answer)?;
-        Ok(answer)
+        self.believed(believe::append_answer(&rpc, &response))?;
+        self.remembers(&rpc, &response)?;
+        Ok(response)
     }
 
     async fn vote(
@@ -234,7 +241,7 @@ impl RaftNetworkV2<Types> for Client {
         self.ask_vote(&rpc, limit, |mut client, request| async move { client.vote(request).await }).await
     }
 
-    // Overridden on purpose: the library's default grants, which makes pre-vote do nothing.
+    // This override is required: openraft's default always grants, which would make pre-vote ineffective.
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<Types>,
@@ -251,33 +258,33 @@ impl RaftNetworkV2<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let head =
+        let header =
             rmp_serde::to_vec_named(&(vote, &snapshot.meta)).map_err(|error| NetworkError::new(&error))?;
         let data = snapshot.snapshot;
         let parts = (0..data.len().div_ceil(PART_BYTES))
-            .map(move |place| data.slice(place * PART_BYTES..data.len().min((place + 1) * PART_BYTES)))
+            .map(move |index| data.slice(index * PART_BYTES..data.len().min((index + 1) * PART_BYTES)))
             .map(|part| snapshot_part::Part::Data(part.to_vec()));
-        let parts = std::iter::once(snapshot_part::Part::Head(head)).chain(parts);
+        let parts = std::iter::once(snapshot_part::Part::Head(header)).chain(parts);
         let stream = tokio_stream::iter(parts.map(|part| SnapshotPart { part: Some(part) }));
 
         let limit = option.soft_ttl();
         let mut client = self.connect().map_err(StreamingError::from)?;
         let sending = tokio::time::timeout(limit, client.snapshot(stream));
-        let answer = tokio::select! {
+        let response = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
-            answer = sending => answer,
+            response = sending => response,
         };
-        let answer = match answer {
-            Ok(Ok(answer)) => answer.into_inner(),
+        let response = match response {
+            Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return Err(self.trouble(RPCTypes::InstallSnapshot, limit, &status).into()),
             Err(_) => {
                 let status = Status::deadline_exceeded("the snapshot was not installed in time");
                 return Err(self.trouble(RPCTypes::InstallSnapshot, limit, &status).into());
             }
         };
-        let answer = self.read(&answer).map_err(StreamingError::from)?;
-        self.believed(believe::snapshot_answer(&vote, &answer)).map_err(StreamingError::from)?;
-        Ok(answer)
+        let response = self.read(&response).map_err(StreamingError::from)?;
+        self.believed(believe::snapshot_answer(&vote, &response)).map_err(StreamingError::from)?;
+        Ok(response)
     }
 
     async fn transfer_leader(

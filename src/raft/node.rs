@@ -1,4 +1,4 @@
-//! The handle of an open node.
+//! The handle of a running Raft node.
 
 mod change;
 mod duty;
@@ -51,7 +51,7 @@ use crate::wire::Current;
 /// How long a shutdown waits for the database to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One node of a group. Clones are the same node.
+/// One node of a group. Clones share the same node.
 #[derive(Clone)]
 pub struct Raft {
     inner: Arc<Inner>,
@@ -69,40 +69,41 @@ struct Inner {
     stopped: Arc<watch::Sender<Option<String>>>,
     duties: Mutex<Option<JoinSet<()>>>,
     closed: tokio::sync::Mutex<Option<oneshot::Receiver<()>>>,
-    /// Since when peers could call.
+    /// The time from which peers could call this node.
     began: Instant,
 }
 
-/// Who leads, as far as this node knows: for routing, and for starting and stopping what only a leader does. Never an
-/// authority: a leader that was cut off still believes in itself; only a committed entry or a read barrier proves it.
+/// This node's view of who the leader is. Use it for routing and for starting or stopping leader-only tasks,
+/// but never as proof: a partitioned leader still thinks that it leads. Only a committed entry or a read
+/// barrier proves leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Leadership {
-    /// Newest term this node has seen.
+    /// The latest term that this node has seen.
     pub term: u64,
-    /// Leader of that term, if known.
+    /// The leader of that term, if known.
     pub leader: Option<u64>,
-    /// Whether it is this node.
+    /// Whether this node is that leader.
     pub is_leader: bool,
 }
 
-/// Who belongs to the group, by the newest entry about it in this node's log, committed or not.
+/// The group's members, according to the last membership entry in this node's log, committed or not.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
-    /// Those whose votes count.
     pub voters: BTreeSet<u64>,
-    /// Those who only follow.
+    /// Members that replicate the log but do not vote.
     pub learners: BTreeSet<u64>,
-    /// All of them.
+    /// Voters and learners.
     pub nodes: BTreeMap<u64, NodeInfo>,
-    /// Whether a change of voters is half done; the leader finishes it.
+    /// Whether a change of voters is in its joint-consensus phase. The leader completes it.
     pub changing: bool,
 }
 
 impl Raft {
-    /// Opens the data directory, which is made if it is nobody's, checks all of it, and starts. A restarted node goes
-    /// on where it was; a new one waits to be made a member (by [`Raft::init`] or by the leader of a group).
+    /// Opens and verifies the data directory, creating it if necessary, and starts Raft. A restarted node
+    /// resumes from its stored state. A new node waits to be made a member, by [`Raft::init`] or by the
+    /// leader of a group.
     ///
-    /// Peers reach it once [`Raft::grpc_service`] is served.
+    /// Peers can reach the node once [`Raft::grpc_service`] is served.
     pub async fn open(options: Options) -> Result<Raft, OpenError> {
         options.check()?;
         let tls = options.tls.as_ref().map(|files| Tls::read(&options, files)).transpose()?;
@@ -111,7 +112,7 @@ impl Raft {
         Raft::start(options, Ports { disk, net, process: None }, tls).await
     }
 
-    /// As [`Raft::open`], over other ports than this machine's; without TLS.
+    /// Opens a node like [`Raft::open`], but on the given disk, network and process, and without TLS.
     pub async fn open_over(options: Options, ports: Ports) -> Result<Raft, OpenError> {
         options.check()?;
         runtime::within(ports.process.clone(), Raft::start(options, ports, None)).await
@@ -149,7 +150,7 @@ impl Raft {
         let raft = raft.await.map_err(start)?;
 
         let stopped = Arc::new(watch::channel(None).0);
-        let (leadership, duties) = {
+        let (leadership, tasks) = {
             let disk = (disk.clone(), Arc::downgrade(&store));
             duty::start(&raft, peers.clone(), &options, disk, stopped.clone())
         };
@@ -162,7 +163,7 @@ impl Raft {
             refusing: Mutex::default(),
             receiving: Default::default(),
         });
-        let (duties, closed) = (Mutex::new(Some(duties)), tokio::sync::Mutex::new(Some(closed)));
+        let (tasks, closed) = (Mutex::new(Some(tasks)), tokio::sync::Mutex::new(Some(closed)));
         let inner = Inner {
             options,
             me,
@@ -173,24 +174,24 @@ impl Raft {
             shared,
             leadership,
             stopped,
-            duties,
+            duties: tasks,
             closed,
             began: Instant::now(),
         };
         Ok(Raft { inner: Arc::new(inner) })
     }
 
-    /// What answers peers' calls: to be added to the router of the node port.
+    /// Returns the service for peers' calls, to be added to the node port's router.
     pub fn grpc_service(&self) -> GrpcService {
         service::grpc(self.inner.shared.clone())
     }
 
-    /// TLS of the node port; `None` when the node runs in plain text.
+    /// Returns the node port's TLS configuration, or `None` if the node runs without TLS.
     pub fn server_tls(&self) -> Option<Current> {
         self.inner.tls.as_ref().map(Tls::server)
     }
 
-    /// Reads the certificates of the node port again; whether they had changed. Reads files.
+    /// Reloads the node port's certificates and returns whether they changed. Blocks on file I/O.
     pub fn renew_certificates(&self) -> Result<bool, OpenError> {
         let renewed = self.inner.tls.as_ref().map_or(Ok(false), Tls::renew)?;
         if renewed {
@@ -199,33 +200,32 @@ impl Raft {
         Ok(renewed)
     }
 
-    /// When the first certificate of this node's chain ends; `None` when the node runs in plain text.
+    /// Returns the earliest expiry in this node's certificate chain, or `None` if the node runs without TLS.
     pub fn certificate_expires(&self) -> Option<SystemTime> {
         self.inner.tls.as_ref().map(Tls::expires)
     }
 
-    /// An interceptor for the caller's own services on the node port: lets members through, with a
-    /// [`Peer`](super::Peer) in the request's extensions that says who called.
+    /// Returns an interceptor for other services on the node port. It admits only members, and adds a
+    /// [`Peer`](super::Peer) that identifies the caller to the request's extensions.
     pub fn gate(&self) -> Gate {
         self.inner.shared.gate.clone()
     }
 
-    /// Looks at the state as far as it is applied here. Keep it short: `apply` waits meanwhile.
-    pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        self.inner.applied.read(look)
+    /// Runs `reader` on the state as applied on this node. It must be quick, because it blocks `apply`.
+    pub fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
+        self.inner.applied.read(reader)
     }
 
-    /// Newest applied log index.
+    /// Returns a watch of the last applied log index.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.applied.index()
     }
 
-    /// Who leads, as far as this node knows.
+    /// Returns a watch of this node's view of the leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// Who belongs to the group.
     pub fn membership(&self) -> Membership {
         let metrics = self.openraft().server_metrics();
         let stored = metrics.borrow_watched().membership_config.clone();
@@ -238,7 +238,7 @@ impl Raft {
         }
     }
 
-    /// A kept connection to a member and the stamp its calls need, apart; see [`Raft::peer_channel`].
+    /// Returns the connection and the interceptor of [`Raft::peer_channel`] separately.
     pub fn peer_parts(
         &self,
         node_id: u64,
@@ -249,8 +249,8 @@ impl Raft {
         self.inner.peers.parts(node_id, node, Lane::Other)
     }
 
-    /// A kept connection to a member, opened on first use, whose calls carry who makes them; for the caller's own
-    /// services. The other end checks them with [`Raft::gate`].
+    /// Returns a persistent connection to a member, for other services on the node port. It connects on first
+    /// use and adds this node's identity to each call, which the receiver checks with [`Raft::gate`].
     pub fn peer_channel(&self, node_id: u64) -> Result<PeerChannel, PeerError> {
         let metrics = self.openraft().server_metrics();
         let stored = metrics.borrow_watched().membership_config.clone();
@@ -258,50 +258,49 @@ impl Raft {
         self.inner.peers.channel(node_id, node, Lane::Other)
     }
 
-    /// This node's number in the group.
     pub fn node_id(&self) -> u64 {
         self.inner.me.node_id
     }
 
-    /// The random name of this node's data directory.
+    /// Returns the random id of this node's data directory.
     pub fn incarnation(&self) -> &str {
         &self.inner.me.incarnation
     }
 
-    /// Set once a member of the group has called this node by the name of another data directory than it has.
+    /// Returns `Some` once a member of the group has addressed this node by a different incarnation.
     pub fn wiped(&self) -> Option<&Wiped> {
         self.inner.me.wiped.get()
     }
 
-    /// Name of the group.
+    /// Returns the group's name.
     pub fn group(&self) -> &str {
         &self.inner.me.group
     }
 
-    /// How many syncs there were and how long they took; `None` after shutdown.
+    /// Returns the number and duration of disk syncs, or `None` after shutdown.
     pub fn sync_stats(&self) -> Option<SyncStats> {
         let store = self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner);
         store.as_ref().map(|store| store.flusher().stats())
     }
 
-    /// Stops, and returns when the data directory is closed and unlocked. Other clones of this handle stay usable for
-    /// reading what was applied.
+    /// Stops Raft and waits until the data directory is closed and unlocked. Clones of this handle can still
+    /// read the applied state.
     pub async fn shutdown(&self) {
         if let Err(error) = self.openraft().shutdown().await {
-            tracing::warn!(%error, "raft did not end well");
+            tracing::warn!(%error, "raft did not shut down cleanly");
         }
-        let duties = self.inner.duties.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(mut duties) = duties {
-            duties.shutdown().await;
+        let tasks = self.inner.duties.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(mut tasks) = tasks {
+            tasks.shutdown().await;
         }
         self.inner
             .stopped
-            .send_if_modified(|told| told.is_none() && told.replace("shut down".to_owned()).is_none());
+            .send_if_modified(|reason| reason.is_none() && reason.replace("shut down".to_owned()).is_none());
         self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(closed) = self.inner.closed.lock().await.take()
             && tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err()
         {
-            tracing::warn!("the data directory is still open");
+            tracing::warn!("timed out waiting for the data directory to close");
         }
     }
 
@@ -309,7 +308,8 @@ impl Raft {
         self.inner.applied.image()
     }
 
-    /// Which rebuild of the group this node belongs to; 0 before it belongs to any.
+    /// Returns the group's generation, which each disaster recovery increments; 0 until this node joins a
+    /// group.
     pub fn generation(&self) -> u64 {
         self.inner.me.generation.load(Ordering::Relaxed)
     }
@@ -321,7 +321,8 @@ impl Raft {
 
 type OpenStore = (String, Arc<Store>, oneshot::Receiver<()>);
 
-/// Takes the directory, and opens and checks its database. The first value is the incarnation.
+/// Locks the data directory, then opens and verifies its database. The first value returned is the
+/// incarnation.
 fn open_store(options: &Options, disk: &dyn Disk) -> Result<OpenStore, OpenError> {
     let Directory { incarnation, found } = disk.open(options)?;
     let folder = found.folder.clone();
