@@ -1,7 +1,8 @@
-//! Changing who belongs to the group, and who leads it. On the leader only.
+//! Membership changes and leadership transfer. Only the leader can perform them.
 //!
-//! Ids are never reused: a node that lost its directory comes back under a new one ([`Raft::replace`]). A change of
-//! voters takes two entries (joint consensus); when the leader dies between them, the next one writes the second.
+//! Node ids are never reused: a node that lost its data directory rejoins under a new id ([`Raft::replace`]).
+//! A change of voters takes two log entries (joint consensus). If the leader dies between them, the next
+//! leader writes the second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,46 +16,50 @@ use crate::raft::error::ChangeError;
 use crate::raft::runtime;
 use crate::raft::types::NodeInfo;
 
-/// How long a new learner may take to receive what it lacks.
+/// How long a replacement node may take to catch up with the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long an entry of the membership may take to be committed.
+/// How long a membership change may take to commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a learner that was added a moment ago is waited for before it gets its vote.
+/// How long [`Raft::make_voter`] waits for a newly added learner to catch up.
 const LEARNS_WITHIN: Duration = Duration::from_secs(5);
-/// A learner this many entries behind is not made a voter: the group would wait for it.
+/// A learner that is more entries behind than this is not made a voter, because commits might wait for it.
 const LAG_MAX: u64 = 1000;
 
 type Changes = ChangeMembers<u64, NodeInfo>;
 
 impl Raft {
-    /// Adds a node that only follows; returns when the entry is committed, not when the node has caught up.
+    /// Adds a learner. Returns when the membership entry is committed, without waiting for the node to catch
+    /// up.
     pub async fn add_learner(&self, id: u64, info: NodeInfo) -> Result<(), ChangeError> {
         self.never_used(id, &info)?;
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, info)]))).await.map(drop)
     }
 
-    /// Gives a learner a vote once it has nearly caught up; one that was just added is waited for.
+    /// Promotes a learner to voter once it has nearly caught up, waiting briefly if necessary.
     pub async fn make_voter(&self, id: u64) -> Result<(), ChangeError> {
         let members = self.membership();
         if members.voters.contains(&id) {
-            return Err(refused(format!("node {id} is a voter already")));
+            return Err(refused(format!("node {id} is already a voter")));
         }
         if !members.learners.contains(&id) {
             return Err(refused(format!("node {id} is not a member; add it first")));
         }
-        let enough = self.last_index().saturating_sub(LAG_MAX);
-        if !self.holds_within(id, enough, LEARNS_WITHIN).await? {
+        let required_index = self.last_index().saturating_sub(LAG_MAX);
+        if !self.holds_within(id, required_index, LEARNS_WITHIN).await? {
             return Err(refused(match self.behind(id)? {
                 Some(behind) => {
-                    format!("node {id} is {behind} entries behind, {LAG_MAX} are allowed; wait for it")
+                    format!(
+                        "node {id} is {behind} log entries behind (the limit is {LAG_MAX}); wait for \
+                         it to catch up"
+                    )
                 }
-                None => format!("node {id} has taken nothing of the log yet ({})", self.trouble_of(id)),
+                None => format!("node {id} has not received any of the log yet ({})", self.trouble_of(id)),
             }));
         }
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await.map(drop)
     }
 
-    /// Takes a node out of the group, voter or learner. A leader that removes itself hands its office over first.
+    /// Removes a voter or a learner from the group. A leader that removes itself steps down afterwards.
     pub async fn remove(&self, id: u64) -> Result<(), ChangeError> {
         let members = self.membership();
         let ids = BTreeSet::from([id]);
@@ -70,16 +75,16 @@ impl Raft {
         }
     }
 
-    /// Puts node `new` in the place of `old`, which may be dead or wiped: adds it, waits until it has what it needs,
-    /// then changes the voters in one step. Ends early with [`ChangeError::Unfinished`] when `new` does not catch up;
-    /// it stays a learner, and calling again goes on.
+    /// Replaces node `old`, which may be dead or wiped, with node `new`: adds `new` as a learner, waits for
+    /// it to catch up, then swaps the voters in one change. Returns [`ChangeError::Unfinished`] if `new` does
+    /// not catch up in time. It then stays a learner, and calling again resumes the replacement.
     pub async fn replace(&self, old: u64, new: u64, info: NodeInfo) -> Result<(), ChangeError> {
         let members = self.membership();
         if !members.nodes.contains_key(&old) {
             return Err(refused(format!("node {old} is not a member")));
         }
         if members.voters.contains(&new) {
-            return Err(refused(format!("node {new} is a voter already")));
+            return Err(refused(format!("node {new} is already a voter")));
         }
         if members.nodes.get(&new) != Some(&info) {
             self.add_learner(new, info).await?;
@@ -95,7 +100,7 @@ impl Raft {
         }
     }
 
-    /// Changes where a member is dialled. Its incarnation stays: another one is another node.
+    /// Changes a member's addresses. The incarnation must not change, because that would be a different node.
     pub async fn set_addresses(&self, id: u64, info: NodeInfo) -> Result<(), ChangeError> {
         let members = self.membership();
         match members.nodes.get(&id) {
@@ -108,11 +113,11 @@ impl Raft {
         }
     }
 
-    /// Hands the leader's office to voter `to`; returns when this node knows that it leads.
+    /// Transfers leadership to voter `to`, and returns when this node knows that `to` is the leader.
     pub async fn transfer_leader(&self, to: u64) -> Result<(), ChangeError> {
-        let now = *self.leadership().borrow();
-        if !now.is_leader {
-            return Err(ChangeError::NotLeader { leader: now.leader });
+        let before = *self.leadership().borrow();
+        if !before.is_leader {
+            return Err(ChangeError::NotLeader { leader: before.leader });
         }
         if to == self.node_id() {
             return Ok(());
@@ -120,21 +125,26 @@ impl Raft {
         if !self.membership().voters.contains(&to) {
             return Err(refused(format!("node {to} is not a voter")));
         }
-        let patience = self.inner.options.profile.election_timeout_max() * 2;
-        let asked = handover::hand_over(self.openraft(), to, patience).await;
-        let rest = asked.map_err(|fatal| ChangeError::Unknown { what: fatal.to_string() })?;
-        runtime::spawn_within(self.inner.process.clone(), rest);
+        let step_down_after = self.inner.options.profile.election_timeout_max() * 2;
+        let requested = handover::hand_over(self.openraft(), to, step_down_after).await;
+        let watchdog = requested.map_err(|fatal| ChangeError::Unknown { what: fatal.to_string() })?;
+        runtime::spawn_within(self.inner.process.clone(), watchdog);
         let limit = self.inner.options.profile.answer_timeout();
         let mut leadership = self.leadership();
-        let gone = leadership.wait_for(|seen| seen.term > now.term && seen.leader.is_some());
-        match tokio::time::timeout(limit, gone).await {
-            Ok(Ok(seen)) if seen.leader == Some(to) => Ok(()),
-            Ok(Ok(seen)) => Err(refused(format!("node {:?} leads now, not node {to}", seen.leader))),
-            _ => Err(refused(format!("node {to} did not take over within {} ms", limit.as_millis()))),
+        let new_leader =
+            leadership.wait_for(|current| current.term > before.term && current.leader.is_some());
+        match tokio::time::timeout(limit, new_leader).await {
+            Ok(Ok(current)) if current.leader == Some(to) => Ok(()),
+            Ok(Ok(current)) => Err(refused(format!(
+                "node {} became the leader instead of node {to}",
+                current.leader.unwrap_or_default()
+            ))),
+            _ => Err(refused(format!("node {to} did not become the leader within {} ms", limit.as_millis()))),
         }
     }
 
-    /// Log index of the entry that finished the change. Goes on when the caller does not wait for it.
+    /// Makes a membership change and returns the log index of its final entry. The change continues even if
+    /// the caller stops waiting.
     async fn change(&self, changes: Changes) -> Result<u64, ChangeError> {
         let raft = self.openraft().clone();
         let change = async move { change(&raft, changes).await };
@@ -148,25 +158,28 @@ impl Raft {
         }
     }
 
+    /// Checks that neither the id nor the incarnation of a new node has been used in this group.
     fn never_used(&self, id: u64, info: &NodeInfo) -> Result<(), ChangeError> {
         if info.incarnation.is_empty() {
             return Err(refused(format!(
-                "node {id}: its incarnation is not known; it must run when it is added"
+                "the incarnation of node {id} is unknown; the node must be running when it is added"
             )));
         }
         let members = self.membership();
         if let Some((other, _)) = members.nodes.iter().find(|(_, node)| node.incarnation == info.incarnation)
         {
-            return Err(refused(format!("this data directory is a member already, as node {other}")));
+            return Err(refused(format!(
+                "this data directory already belongs to the group, as node {other}"
+            )));
         }
         match self.inner.applied.member_ever(id) {
             Some(before) => Err(refused(reused(id, &before))),
-            None if members.nodes.contains_key(&id) => Err(refused(format!("node {id} is a member already"))),
+            None if members.nodes.contains_key(&id) => Err(refused(format!("node {id} is already a member"))),
             None => Ok(()),
         }
     }
 
-    /// How many entries a member lacks; `None` when it was not heard of yet.
+    /// Returns how many log entries a member lacks, or `None` if it has acknowledged none yet.
     fn behind(&self, id: u64) -> Result<Option<u64>, ChangeError> {
         let metrics = self.openraft().metrics();
         let metrics = metrics.borrow_watched();
@@ -185,22 +198,22 @@ impl Raft {
         match self.holds_within(id, self.last_index(), CATCH_UP_TIMEOUT).await? {
             true => Ok(()),
             false => {
-                let (within, trouble) = (CATCH_UP_TIMEOUT.as_secs(), self.trouble_of(id));
-                let what = format!("node {id} has not caught up within {within} s ({trouble})");
+                let (seconds, cause) = (CATCH_UP_TIMEOUT.as_secs(), self.trouble_of(id));
+                let what = format!("node {id} has not caught up within {seconds} s ({cause})");
                 Err(ChangeError::Unfinished { what })
             }
         }
     }
 
-    /// Waits until a member has the log up to `index`; whether it came to that in time.
-    async fn holds_within(&self, id: u64, index: u64, within: Duration) -> Result<bool, ChangeError> {
+    /// Waits until a member has the log up to `index`, and returns whether it did so before the timeout.
+    async fn holds_within(&self, id: u64, index: u64, timeout: Duration) -> Result<bool, ChangeError> {
         let mut metrics = self.openraft().metrics();
         let reached = async {
             loop {
                 {
-                    let seen = metrics.borrow_watched();
-                    let Some(replication) = &seen.replication else {
-                        return Err(ChangeError::NotLeader { leader: seen.current_leader });
+                    let current = metrics.borrow_watched();
+                    let Some(replication) = &current.replication else {
+                        return Err(ChangeError::NotLeader { leader: current.current_leader });
                     };
                     let matched = replication.get(&id).copied().flatten();
                     if matched.is_some_and(|matched| matched.index() >= index) {
@@ -212,15 +225,15 @@ impl Raft {
                 }
             }
         };
-        tokio::time::timeout(within, reached).await.unwrap_or(Ok(false))
+        tokio::time::timeout(timeout, reached).await.unwrap_or(Ok(false))
     }
 
     fn trouble_of(&self, id: u64) -> String {
-        self.inner.peers.contact(id).trouble.unwrap_or_else(|| "it answers, slowly".to_owned())
+        self.inner.peers.contact(id).trouble.unwrap_or_else(|| "it responds, but slowly".to_owned())
     }
 }
 
-/// One change of the membership, both entries of it.
+/// Makes one membership change, including both entries of a joint consensus.
 pub(super) async fn change(
     raft: &openraft::Raft<Types, Machine>,
     changes: Changes,
@@ -232,7 +245,7 @@ pub(super) async fn change(
     }
 }
 
-/// The change that changes nothing but ends a half-done one.
+/// Returns an empty change, whose only effect is to complete a joint consensus.
 pub(super) fn finish() -> Changes {
     ChangeMembers::AddVoterIds(BTreeSet::new())
 }
@@ -255,5 +268,7 @@ fn refused(what: String) -> ChangeError {
 }
 
 fn reused(id: u64, before: &str) -> String {
-    format!("id {id} was already used, by incarnation {before}; ids are never reused: take a new one")
+    format!(
+        "node id {id} was already used, by incarnation {before}; ids are never reused, so choose a new one"
+    )
 }

@@ -1,5 +1,5 @@
-//! What a node does on its own besides openraft: it tells who leads, finishes a half-done change of voters, and gives
-//! up leading before its disk is full, and where that takes nothing any more.
+//! Background tasks that run beside openraft. They publish leadership changes, complete interrupted
+//! membership changes, and give up leadership when the disk is nearly full or stalled.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,14 +21,15 @@ use crate::raft::runtime;
 use crate::raft::store::Store;
 use crate::raft::types::Types;
 
-/// Time between two looks at the free space.
+/// Interval between checks of the free disk space.
 const ROOM_INTERVAL: Duration = Duration::from_secs(5);
-/// A disk that took nothing at so many looks in a row stalls: no proposal of that leader ends in time any more.
+/// Number of consecutive checks without a completed write after which the disk counts as stalled. By then,
+/// proposals on this leader have timed out.
 const STALLED_LOOKS: u32 = 8;
 
 pub(super) type Openraft = openraft::Raft<Types, Machine>;
 
-/// Starts the tasks; they end when the set is dropped or raft stops.
+/// Starts the tasks. They end when the returned set is dropped or Raft stops.
 pub fn start(
     raft: &Openraft,
     peers: Arc<Peers>,
@@ -38,17 +39,17 @@ pub fn start(
 ) -> (watch::Receiver<Leadership>, JoinSet<()>) {
     let (tx, rx) = watch::channel(Leadership::default());
     let mut tasks = JoinSet::new();
-    let patience = options.profile.election_timeout_max() * 2;
+    let grace = options.profile.election_timeout_max() * 2;
     tasks.spawn(runtime::task(tell_who_leads(raft.clone(), peers, tx, stopped, options.data_dir.clone())));
-    tasks.spawn(runtime::task(finish_changes(raft.clone(), patience)));
-    let fit = Arc::new(Fit { raft: raft.clone(), has_room: true.into(), moves: true.into() });
-    tasks.spawn(runtime::task(watch_room(fit.clone(), disk, options.free_bytes_min / 2, patience)));
-    tasks.spawn(runtime::task(watch_stalls(fit, store, options.profile.answer_timeout(), patience)));
+    tasks.spawn(runtime::task(finish_changes(raft.clone(), grace)));
+    let eligibility = Arc::new(Fit { raft: raft.clone(), has_room: true.into(), moves: true.into() });
+    tasks.spawn(runtime::task(watch_room(eligibility.clone(), disk, options.free_bytes_min / 2, grace)));
+    tasks.spawn(runtime::task(watch_stalls(eligibility, store, options.profile.answer_timeout(), grace)));
     (rx, tasks)
 }
 
-/// Keeps a watch of its own, so that no type of the library leaves this module; and tells the connections where the
-/// members are now. A raft that has stopped leads nobody, whatever it last believed.
+/// Copies leadership changes into a separate watch, so that no openraft type leaves this module, and passes
+/// new member addresses to `peers`. When Raft stops, clears the leader and publishes the reason.
 async fn tell_who_leads(
     raft: Openraft,
     peers: Arc<Peers>,
@@ -58,32 +59,35 @@ async fn tell_who_leads(
 ) {
     let mut metrics = raft.server_metrics();
     let me = *raft.node_id();
-    let mut known = None;
+    let mut membership_id = None;
     loop {
         let now = {
-            let seen = metrics.borrow_watched();
-            if known != *seen.membership_config.log_id() {
-                known = *seen.membership_config.log_id();
-                peers.learn(seen.membership_config.nodes().map(|(id, node)| (*id, node.clone())).collect());
+            let current = metrics.borrow_watched();
+            if membership_id != *current.membership_config.log_id() {
+                membership_id = *current.membership_config.log_id();
+                peers
+                    .learn(current.membership_config.nodes().map(|(id, node)| (*id, node.clone())).collect());
             }
-            let is_leader = seen.state.is_leader() && seen.current_leader == Some(me);
-            Leadership { term: seen.vote.leader_id.term, leader: seen.current_leader, is_leader }
+            let is_leader = current.state.is_leader() && current.current_leader == Some(me);
+            Leadership { term: current.vote.leader_id.term, leader: current.current_leader, is_leader }
         };
         tx.send_if_modified(|last| std::mem::replace(last, now) != now);
         if metrics.changed().await.is_err() {
             break;
         }
     }
-    // Its last words, not a question: who asks a raft that ends, and gives up waiting, lets the library panic at everybody
-    // who asks later; and this must be told. One that panicked has left none.
+    // Read the error from the final metrics instead of calling into openraft. If a caller abandons a call
+    // while openraft is stopping, every later call panics, and the reason would never be published. The
+    // metrics hold no error if openraft itself panicked.
     let last = raft.metrics().borrow_watched().running_state.clone();
     let fatal = last.err().unwrap_or(Fatal::Panicked);
-    let why = why_it_stopped(&fatal.to_string(), &folder);
+    let reason = why_it_stopped(&fatal.to_string(), &folder);
     tx.send_modify(|last| *last = Leadership { leader: None, is_leader: false, ..*last });
-    stopped.send_if_modified(|told| told.is_none() && told.replace(why).is_none());
+    stopped.send_if_modified(|published| published.is_none() && published.replace(reason).is_none());
 }
 
-/// The library's words; where its storage failed, also which directory that is, and what to do.
+/// Returns openraft's error. For a storage failure, adds the data directory and, if the disk is full, what to
+/// do.
 fn why_it_stopped(fatal: &str, folder: &Path) -> String {
     if !fatal.contains("io::error::Error") {
         return fatal.to_owned();
@@ -91,32 +95,34 @@ fn why_it_stopped(fatal: &str, folder: &Path) -> String {
     let folder = folder.display();
     match fatal.contains("StorageFull") {
         true => format!(
-            "data directory {folder}: the disk is full; free some space and start this node again. Nothing that was \
-             acknowledged is lost, and the other nodes go on ({fatal})"
+            "data directory {folder}: the disk is full; free some space and restart this node. No \
+             acknowledged data is lost, and the other nodes keep running ({fatal})"
         ),
         false => format!("data directory {folder}: {fatal}"),
     }
 }
 
-/// A leader that died between the two entries of a change leaves two sets of voters, and both majorities are needed
-/// until somebody writes the second entry. Whoever leads does so when the state has lasted `patience`: the change
-/// itself needs no help meanwhile.
-async fn finish_changes(raft: Openraft, patience: Duration) {
+/// Completes a joint consensus that a previous leader left unfinished. Until its second entry is written,
+/// every commit needs a majority of both sets of voters. The leader waits for `grace` first, because a change
+/// in progress completes without help.
+async fn finish_changes(raft: Openraft, grace: Duration) {
     let mut metrics = raft.server_metrics();
     loop {
-        let half_done = |raft: &Openraft| {
+        let joint_entry = |raft: &Openraft| {
             let metrics = raft.server_metrics();
-            let seen = metrics.borrow_watched();
-            let joint = seen.membership_config.membership().get_joint_config().len() > 1;
-            (joint && seen.state.is_leader()).then(|| *seen.membership_config.log_id())
+            let current = metrics.borrow_watched();
+            let joint = current.membership_config.membership().get_joint_config().len() > 1;
+            (joint && current.state.is_leader()).then(|| *current.membership_config.log_id())
         };
-        if let Some(before) = half_done(&raft) {
-            tokio::time::sleep(patience).await;
-            if half_done(&raft) == Some(before) {
-                tracing::warn!("a change of voters was left half done; finishing it");
+        if let Some(before) = joint_entry(&raft) {
+            tokio::time::sleep(grace).await;
+            if joint_entry(&raft) == Some(before) {
+                tracing::warn!("a change of voters was interrupted; completing it");
                 match change::change(&raft, change::finish()).await {
                     Ok(_) | Err(ChangeError::Busy) => {}
-                    Err(error) => tracing::warn!(%error, "the change of voters is still half done"),
+                    Err(error) => {
+                        tracing::warn!(%error, "could not complete the interrupted change of voters")
+                    }
                 }
             }
             continue;
@@ -127,7 +133,7 @@ async fn finish_changes(raft: Openraft, patience: Duration) {
     }
 }
 
-/// Whether this node may lead, as far as its disk goes.
+/// The disk conditions that this node must meet to be the leader.
 struct Fit {
     raft: Openraft,
     has_room: AtomicBool,
@@ -136,81 +142,90 @@ struct Fit {
 
 impl Fit {
     fn apply(&self) {
-        let moves = self.moves.load(Ordering::Relaxed);
-        self.raft.runtime_config().elect(moves && self.has_room.load(Ordering::Relaxed));
-        // Where the office cannot be handed over, silence makes the others elect.
-        self.raft.runtime_config().heartbeat(moves);
+        let responsive = self.moves.load(Ordering::Relaxed);
+        self.raft.runtime_config().elect(responsive && self.has_room.load(Ordering::Relaxed));
+        // If leadership cannot be transferred, stopping the heartbeats makes the other nodes hold an
+        // election.
+        self.raft.runtime_config().heartbeat(responsive);
     }
 }
 
-/// A node whose disk is nearly full stands for no election, and hands over if it leads: the entry that no longer fits
-/// must not be the leader's own.
-async fn watch_room(fit: Arc<Fit>, disk: Arc<dyn Disk>, low: u64, patience: Duration) {
+/// Keeps a node whose disk is nearly full out of elections, and transfers leadership if it is the leader, so
+/// that the disk does not fill up on the leader.
+async fn watch_room(eligibility: Arc<Fit>, disk: Arc<dyn Disk>, low: u64, grace: Duration) {
     let mut electable = true;
     loop {
-        let asked = disk.clone();
-        if let Ok(Ok(free)) = runtime::long(move || asked.free_bytes()).await {
+        let polled_disk = disk.clone();
+        if let Ok(Ok(free)) = runtime::long(move || polled_disk.free_bytes()).await {
             let now = may_lead(electable, free, low);
             if now != electable {
-                tracing::warn!(free_bytes = free, electable = now, "free space at the data directory");
+                tracing::warn!(
+                    free_bytes = free,
+                    electable = now,
+                    "free space in the data directory crossed the minimum for being the leader"
+                );
                 electable = now;
-                fit.has_room.store(now, Ordering::Relaxed);
-                fit.apply();
+                eligibility.has_room.store(now, Ordering::Relaxed);
+                eligibility.apply();
             }
-            if !electable && fit.raft.is_leader() {
-                hand_over(&fit.raft, patience).await;
+            if !electable && eligibility.raft.is_leader() {
+                hand_over(&eligibility.raft, grace).await;
             }
         }
         tokio::time::sleep(ROOM_INTERVAL).await;
     }
 }
 
-/// Heartbeats do not wait for the disk. So a leader whose disk stalls for good would keep its office, and do nothing with it:
-/// it gives it up after `limit`. A stall that is shorter is nobody's business.
-async fn watch_stalls(fit: Arc<Fit>, store: Weak<Store>, limit: Duration, patience: Duration) {
-    let (mut before, mut looks) = (0, 0);
+/// Gives up leadership when the disk has completed no write for `limit`. Heartbeats do not wait for the disk,
+/// so such a leader would otherwise stay in place without committing anything. Shorter stalls are ignored.
+async fn watch_stalls(eligibility: Arc<Fit>, store: Weak<Store>, limit: Duration, grace: Duration) {
+    let (mut previous_rounds, mut stalled_checks) = (0, 0);
     loop {
         tokio::time::sleep(limit / STALLED_LOOKS).await;
         let Some((rounds, busy)) = store.upgrade().map(|store| store.flusher().progress()) else { return };
-        looks = if busy && rounds == before { looks + 1 } else { 0 };
-        before = rounds;
-        let moves = looks < STALLED_LOOKS;
-        if fit.moves.load(Ordering::Relaxed) == moves {
+        stalled_checks = if busy && rounds == previous_rounds { stalled_checks + 1 } else { 0 };
+        previous_rounds = rounds;
+        let responsive = stalled_checks < STALLED_LOOKS;
+        if eligibility.moves.load(Ordering::Relaxed) == responsive {
             continue;
         }
-        match moves {
-            true => tracing::info!("the disk goes on; this node may lead again"),
+        match responsive {
+            true => tracing::info!("the disk is completing writes again; this node may become the leader"),
             false => {
-                tracing::warn!(?limit, "the disk takes nothing any more; this node does not lead meanwhile")
+                tracing::warn!(
+                    ?limit,
+                    "the disk has stalled; this node will not be the leader until it recovers"
+                )
             }
         }
-        if !moves && fit.raft.is_leader() {
-            hand_over(&fit.raft, patience).await;
+        if !responsive && eligibility.raft.is_leader() {
+            hand_over(&eligibility.raft, grace).await;
         }
-        fit.moves.store(moves, Ordering::Relaxed);
-        fit.apply();
+        eligibility.moves.store(responsive, Ordering::Relaxed);
+        eligibility.apply();
     }
 }
 
-/// With a margin, so that a node at the edge does not change its mind with every look.
+/// Returns whether there is enough free space to lead. Regaining eligibility takes twice the minimum, to
+/// avoid flapping.
 fn may_lead(electable: bool, free: u64, low: u64) -> bool {
     if electable { free >= low } else { free >= low.saturating_mul(2) }
 }
 
-/// To the voter whose log is the most complete.
-async fn hand_over(raft: &Openraft, patience: Duration) {
+/// Transfers leadership to the voter with the most complete log.
+async fn hand_over(raft: &Openraft, grace: Duration) {
     let me = *raft.node_id();
     let best = {
         let metrics = raft.metrics();
-        let seen = metrics.borrow_watched();
-        let voters: Vec<u64> = seen.membership_config.voter_ids().collect();
-        let peers = seen.replication.iter().flatten().filter(|(id, _)| **id != me && voters.contains(id));
+        let current = metrics.borrow_watched();
+        let voters: Vec<u64> = current.membership_config.voter_ids().collect();
+        let peers = current.replication.iter().flatten().filter(|(id, _)| **id != me && voters.contains(id));
         peers.max_by_key(|(_, matched)| matched.map(|log| log.index())).map(|(id, _)| *id)
     };
     let Some(best) = best else { return };
-    match handover::hand_over(raft, best, patience).await {
-        Ok(rest) => rest.await,
-        Err(fatal) => tracing::warn!(%fatal, "the leader's office could not be handed over"),
+    match handover::hand_over(raft, best, grace).await {
+        Ok(watchdog) => watchdog.await,
+        Err(fatal) => tracing::warn!(%fatal, "could not transfer leadership"),
     }
 }
 
@@ -219,11 +234,11 @@ mod tests {
     use super::may_lead;
 
     #[test]
-    fn a_node_gives_up_leading_when_low_and_returns_with_a_margin() {
+    fn free_space_threshold_has_hysteresis() {
         assert!(may_lead(true, 100, 100));
         assert!(!may_lead(true, 99, 100));
         assert!(!may_lead(false, 199, 100));
         assert!(may_lead(false, 200, 100));
-        assert!(may_lead(true, 0, 0), "no minimum, no watch");
+        assert!(may_lead(true, 0, 0), "a minimum of 0 disables the check");
     }
 }

@@ -1,9 +1,10 @@
-//! Handing the leader's office over, and giving it up where nobody takes it.
+//! Leadership transfer, with a fallback for when no node takes over.
 //!
-//! The library's leader that was asked to hand over proposes nothing more, sends no heartbeat and waits for a newer term,
-//! without end. Where nobody else can win an election (the others are down, or lack entries) the group would have no
-//! leader until that node is started again. So after a while it votes for the one it named, as if that had asked: it
-//! leads no more, and an ordinary election follows, which it may win.
+//! After a transfer request, an openraft leader stops proposing and sending heartbeats, and waits
+//! indefinitely for a newer term. If no other node can win an election (the others are down or lack entries),
+//! the group would have no leader until this node restarts. So after a timeout this node votes for the
+//! target, as if the target had requested it. That ends its leadership, and an ordinary election follows,
+//! which this node may win.
 
 use std::time::Duration;
 
@@ -14,37 +15,38 @@ use openraft::raft::VoteRequest;
 use super::duty::Openraft;
 use crate::raft::types::{LogId, Types, Vote};
 
-/// Asks voter `to` to lead. The second part is to be run to its end, in a task of its own.
+/// Asks voter `to` to become the leader. The caller must run the returned future to completion: it makes this
+/// node step down if it still leads after `step_down_after`.
 pub async fn hand_over(
     raft: &Openraft,
     to: u64,
-    patience: Duration,
+    step_down_after: Duration,
 ) -> Result<impl Future<Output = ()> + Send + use<>, Fatal<Types>> {
     let term = leads_in(raft);
     raft.trigger().transfer_leader(to).await?;
     let raft = raft.clone();
     Ok(async move {
-        tokio::time::sleep(patience).await;
+        tokio::time::sleep(step_down_after).await;
         if let Some(term) = term.filter(|term| leads_in(&raft) == Some(*term)) {
             give_up(&raft, term, to).await;
         }
     })
 }
 
-/// The term in which this node leads.
+/// Returns the current term if this node is the leader.
 fn leads_in(raft: &Openraft) -> Option<u64> {
     let metrics = raft.server_metrics();
-    let seen = metrics.borrow_watched();
-    seen.state.is_leader().then_some(seen.vote.leader_id.term)
+    let current = metrics.borrow_watched();
+    current.state.is_leader().then_some(current.vote.leader_id.term)
 }
 
 async fn give_up(raft: &Openraft, term: u64, to: u64) {
-    tracing::warn!(term, to, "nobody took the leader's office over; this node gives it up");
+    tracing::warn!(term, to, "no node took over leadership; stepping down");
     let last = raft.metrics().borrow_watched().last_log_index;
-    // A leader's last entry is of its own term.
+    // A leader's last entry is always from its own term.
     let last = last.map(|index| LogId::new_term_index(term, index));
     let vote = VoteRequest { vote: Vote::new(term + 1, to), last_log_id: last, leadership_transfer: true };
     if let Err(fatal) = raft.vote(vote).await {
-        tracing::warn!(%fatal, "the leader's office could not be given up");
+        tracing::warn!(%fatal, "could not step down as leader");
     }
 }

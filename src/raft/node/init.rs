@@ -1,4 +1,4 @@
-//! The first membership of a new group, and asking a node who it is.
+//! Initialisation of a new group, and the call that identifies the node at an address.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -17,81 +17,83 @@ use crate::raft::gate::Wiped;
 use crate::raft::network;
 use crate::raft::types::NodeInfo;
 
-/// Generation of a group that was never rebuilt.
+/// Generation of a group that has had no disaster recovery.
 const FIRST_GENERATION: u64 = 1;
 
-/// Who listens at an address.
+/// A node's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identified {
-    /// Its id.
     pub node_id: u64,
-    /// What a membership would say about it: the addresses are those it announces itself.
+    /// The membership entry for the node, with the addresses that it advertises.
     pub info: NodeInfo,
-    /// Whether it belongs to an initialised group already.
+    /// Whether the node already belongs to an initialised group.
     pub initialised: bool,
-    /// A group that is there knows it by another data directory.
+    /// Set if an existing group knows this node id with a different data directory.
     pub wiped: Option<Wiped>,
-    /// Version of its program.
+    /// The node's Quorate version.
     pub version: String,
 }
 
-/// How long a node has listened before it founds a group, in longest election time-outs: whoever lost its leader asks for
-/// votes within two.
+/// How long a node must have been listening before it initialises a group, as a multiple of the maximum
+/// election timeout. A peer that has lost its leader requests votes within two timeouts.
 const LISTEN_FOR: u32 = 3;
 const LISTEN_AGAIN: Duration = Duration::from_millis(20);
 
-/// Longest name, address or version that a node may tell of itself: it goes into the membership of the group.
+/// Maximum length of a name, address or version that a node reports. These values are stored in the
+/// membership.
 const WORD_MAX: usize = 255;
 
-/// A second group of the same nodes would fail the same servers over.
+/// Fails if an existing group knows the node. A second group would run failovers on the same servers as the
+/// first.
 fn no_group_knows(wiped: Option<&Wiped>) -> Result<(), InitError> {
     let Some(wiped) = wiped else { return Ok(()) };
-    let again = "Where that group is gone for good, start this node anew and ask again";
-    Err(InitError::Failed { what: format!("{wiped}. {again}") })
+    let hint = "If that group is permanently gone, restart this node and try again";
+    Err(InitError::Failed { what: format!("{wiped}. {hint}") })
 }
 
-/// What cannot be true of a node.
-fn unfit(said: &IdentifyResponse) -> Option<&'static str> {
-    let fits = |text: &str| text.len() <= WORD_MAX && text.bytes().all(|byte| byte.is_ascii_graphic());
-    let name = |text: &str| text.len() <= WORD_MAX && !text.chars().any(char::is_control);
-    let words = [
-        ("its incarnation", fits(&said.incarnation) && !said.incarnation.is_empty()),
-        ("its node address", fits(&said.node_address)),
-        ("its client address", fits(&said.client_address)),
-        ("its datacenter", name(&said.datacenter)),
-        ("its version", fits(&said.version)),
+/// Returns the first field of the response that is invalid.
+fn unfit(response: &IdentifyResponse) -> Option<&'static str> {
+    let is_token = |text: &str| text.len() <= WORD_MAX && text.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_name = |text: &str| text.len() <= WORD_MAX && !text.chars().any(char::is_control);
+    let fields = [
+        ("its incarnation", is_token(&response.incarnation) && !response.incarnation.is_empty()),
+        ("its node address", is_token(&response.node_address)),
+        ("its client address", is_token(&response.client_address)),
+        ("its datacenter", is_name(&response.datacenter)),
+        ("its version", is_token(&response.version)),
     ];
-    words.into_iter().find(|(_, fit)| !fit).map(|(what, _)| what)
+    fields.into_iter().find(|(_, valid)| !valid).map(|(field, _)| field)
 }
 
 impl Raft {
-    /// Asks whoever listens at `address` (`HOST:PORT` of a node port) who it is. With TLS it must be `node_id`.
+    /// Identifies the node whose node port is at `address` (`HOST:PORT`). Fails unless it is `node_id` of
+    /// this group.
     pub async fn identify(&self, node_id: u64, address: &str) -> Result<Identified, InitError> {
         let unreachable =
             |what: String| InitError::Unreachable { node: node_id, address: address.to_owned(), what };
-        let line = self.inner.peers.dial_lazily(node_id, address).map_err(unreachable)?;
+        let connection = self.inner.peers.dial_lazily(node_id, address).map_err(unreachable)?;
         let mut request = Request::new(IdentifyRequest { group: self.group().to_owned() });
         request.set_timeout(self.inner.options.profile.answer_timeout());
-        let answer = RaftClient::new(line).identify(request).await;
-        let said = answer.map_err(|status| unreachable(network::say(&status)))?.into_inner();
-        if said.node_id != node_id || said.group != self.group() {
-            let found = format!("node {} of group {}", said.node_id, said.group);
+        let result = RaftClient::new(connection).identify(request).await;
+        let response = result.map_err(|status| unreachable(network::say(&status)))?.into_inner();
+        if response.node_id != node_id || response.group != self.group() {
+            let found = format!("node {} of group {}", response.node_id, response.group);
             return Err(InitError::OtherNode { node: node_id, address: address.to_owned(), found });
         }
-        if let Some(what) = unfit(&said) {
-            return Err(unreachable(format!("it says of itself what no node says: {what}")));
+        if let Some(what) = unfit(&response) {
+            return Err(unreachable(format!("the node reported an invalid value for {what}")));
         }
         let info = NodeInfo {
-            node_addr: said.node_address,
-            client_addr: said.client_address,
-            incarnation: said.incarnation,
-            datacenter: Some(said.datacenter).filter(|name| !name.is_empty()),
+            node_addr: response.node_address,
+            client_addr: response.client_address,
+            incarnation: response.incarnation,
+            datacenter: Some(response.datacenter).filter(|name| !name.is_empty()),
         };
-        let wiped = Some(Wiped { node: node_id, by: said.wiped_says }).filter(|wiped| wiped.by != 0);
-        Ok(Identified { node_id, info, initialised: said.initialised, wiped, version: said.version })
+        let wiped = Some(Wiped { node: node_id, by: response.wiped_says }).filter(|wiped| wiped.by != 0);
+        Ok(Identified { node_id, info, initialised: response.initialised, wiped, version: response.version })
     }
 
-    /// What a membership should say about this node.
+    /// Returns the membership entry for this node.
     pub fn own_info(&self) -> NodeInfo {
         let options = &self.inner.options;
         NodeInfo {
@@ -102,8 +104,8 @@ impl Raft {
         }
     }
 
-    /// Makes a new group of `members`, all voters, this node among them. Each must answer at its address, be who the
-    /// list says, and belong to no group. Refused for the second time: there is a group already.
+    /// Creates a group in which all `members`, including this node, are voters. Each must respond at its
+    /// address, have the listed identity, and belong to no group. A second call therefore fails.
     pub async fn init(&self, members: BTreeMap<u64, NodeInfo>) -> Result<(), InitError> {
         let failed = |what: String| InitError::Failed { what };
         let node = self.node_id();
@@ -115,7 +117,7 @@ impl Raft {
         }
         self.listen().await;
         no_group_knows(self.wiped())?;
-        // This node's own address, too: the others will dial it there.
+        // This includes this node's own address, because the other nodes will connect to it there.
         for (id, info) in &members {
             let found = self.identify(*id, &info.node_addr).await?;
             no_group_knows(found.wiped.as_ref())?;
@@ -123,7 +125,10 @@ impl Raft {
                 return Err(InitError::AlreadyInitialised { node: *id });
             }
             if found.info.incarnation != info.incarnation {
-                let found = format!("incarnation {} of it, not {}", found.info.incarnation, info.incarnation);
+                let found = format!(
+                    "that node with incarnation {} instead of {}",
+                    found.info.incarnation, info.incarnation
+                );
                 return Err(InitError::OtherNode { node: *id, address: info.node_addr.clone(), found });
             }
         }
@@ -134,8 +139,8 @@ impl Raft {
         })
     }
 
-    /// Lets the members of a group that knows this node call it: they do that all the time, and a node that was just started
-    /// has not heard them yet.
+    /// Waits long enough for a call from any existing group that knows this node. Members call each other
+    /// constantly, but a node that has just started may not have received a call yet.
     async fn listen(&self) {
         let until = self.inner.began + self.inner.options.profile.election_timeout_max() * LISTEN_FOR;
         while self.wiped().is_none() && Instant::now() < until {

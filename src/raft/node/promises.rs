@@ -1,7 +1,8 @@
-//! No vote and no append is answered before it would survive a power cut.
+//! Tests that a node responds to a vote or an append only when it would survive a power failure.
 //!
-//! The disk is replaced by one that can be held, and that copies the database at each completed sync: the copy is what
-//! a power cut right after that sync would leave. A candidate and a leader are played by hand.
+//! The tests use a disk whose sync can be held back, and which copies the database after each completed sync.
+//! The copy is what a power failure right after that sync would leave. The tests script the candidate and the
+//! leader.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -34,7 +35,7 @@ impl HeldDisk {
         self.released.notify_all();
     }
 
-    /// The database as it would be found after a power cut.
+    /// Opens the database as a power failure would leave it.
     fn after_power_cut(&self) -> Arc<Store> {
         let opened = Store::open(&self.survives, Arc::new(Fdatasync), Box::new(()));
         opened.expect("opens after a power cut").0
@@ -63,7 +64,8 @@ impl DurableSync for HeldDisk {
     }
 }
 
-/// Makes the call with the disk held; checks that nothing is answered until it is let go; returns the answer.
+/// Makes the call while syncs are held back, checks that no response arrives until they are released, and
+/// returns the response.
 async fn answered_only_when_durable<A: DeserializeOwned, F>(disk: &HeldDisk, call: F) -> A
 where
     F: Future<Output = Result<Response<Frame>, Status>> + Send + 'static,
@@ -83,17 +85,17 @@ where
     rmp_serde::from_slice(&answer.into_inner().body).expect("decode")
 }
 
-/// A killed process leaves entries and votes that the kernel has and the disk has not. Whoever opens them relies on them
-/// without writing them again. Found by the simulation (tier B, seed 51).
+/// A killed process can leave entries and votes in the page cache that are not on disk. The next process
+/// relies on them without rewriting them, so it must sync when it opens the store.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_found_on_opening_is_durable_before_anybody_relies_on_it() {
+async fn opening_syncs_existing_data_before_it_is_used() {
     let folder = tempfile::tempdir().expect("tempdir");
     let disk = Arc::new(HeldDisk { survives: folder.path().join("survives"), ..HeldDisk::default() });
     let held = disk.clone();
-    let stage = Stage::set(move |options| options.sync = held).await;
+    let env = Stage::set(move |options| options.sync = held).await;
     assert_eq!(disk.trace.lock().expect("trace").first(), Some(&"sync"));
     assert_eq!(disk.after_power_cut().last_log_id().expect("last"), None);
-    stage.raft.shutdown().await;
+    env.raft.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -101,34 +103,35 @@ async fn every_answered_append_and_vote_survives_a_power_cut() {
     let folder = tempfile::tempdir().expect("tempdir");
     let disk = Arc::new(HeldDisk { survives: folder.path().join("survives"), ..HeldDisk::default() });
     let held = disk.clone();
-    let stage = Stage::set(move |options| options.sync = held).await;
+    let env = Stage::set(move |options| options.sync = held).await;
     let append = |vote, previous, entry| {
         answered_only_when_durable::<AppendEntriesResponse<Types>, _>(
             &disk,
-            stage.append(vote, previous, entry, None),
+            env.append(vote, previous, entry, None),
         )
     };
     let mut previous = LogId::new_term_index(1, 0);
-    let answer =
-        append(Vote::new_committed(1, 2), None, stage.first_entry(vec![BTreeSet::from([1, 2])])).await;
-    assert_eq!(answer, AppendEntriesResponse::Success);
+    let response =
+        append(Vote::new_committed(1, 2), None, env.first_entry(vec![BTreeSet::from([1, 2])])).await;
+    assert_eq!(response, AppendEntriesResponse::Success);
 
     for round in 1..=12 {
         let term = 1 + round;
-        let asked = stage.vote(Vote::new(term, 2), LogId::new_term_index(term, 1_000));
-        let answer: VoteResponse<Types> = answered_only_when_durable(&disk, asked).await;
-        assert!(answer.vote_granted, "{answer}");
+        let vote_call = env.vote(Vote::new(term, 2), LogId::new_term_index(term, 1_000));
+        let response: VoteResponse<Types> = answered_only_when_durable(&disk, vote_call).await;
+        assert!(response.vote_granted, "{response}");
         let vote = disk.after_power_cut().vote().expect("vote");
         assert_eq!(vote, Some(Vote::new(term, 2)), "a granted vote is lost by a power cut");
 
         for _ in 0..3 {
             let id = LogId::new_term_index(term, previous.index() + 1);
-            let answer = append(Vote::new_committed(term, 2), Some(previous), stage::unknown_entry(id)).await;
-            assert_eq!(answer, AppendEntriesResponse::Success);
+            let response =
+                append(Vote::new_committed(term, 2), Some(previous), stage::unknown_entry(id)).await;
+            assert_eq!(response, AppendEntriesResponse::Success);
             let last = disk.after_power_cut().last_log_id().expect("last");
             assert_eq!(last, Some(id), "an acknowledged entry is lost by a power cut");
             previous = id;
         }
     }
-    stage.raft.shutdown().await;
+    env.raft.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! Followers and voters whose answers are lies.
+//! Tests of invalid responses from followers and voters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::raft::node::stage::{DEADLINE, eventually};
 use crate::raft::options::Options;
 use crate::raft::types::{NodeInfo, Types, Vote};
 
-/// A follower that answers a leader's calls with the next of these, and then with the first again.
+/// A follower that responds to the leader by cycling through a list of prepared responses.
 struct Liar {
     answers: Vec<Vec<u8>>,
     asked: std::sync::atomic::AtomicUsize,
@@ -28,20 +28,20 @@ struct Liar {
 #[tonic::async_trait]
 impl raft_server::Raft for Liar {
     async fn append(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let asked = self.asked.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
-        Ok(Response::new(Frame { body: self.answers[asked % self.answers.len()].clone() }))
+        let call = self.asked.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+        Ok(Response::new(Frame { body: self.answers[call % self.answers.len()].clone() }))
     }
     async fn vote(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
-        Err(Status::unimplemented("never asked"))
+        Err(Status::unimplemented("not called in this test"))
     }
     async fn pre_vote(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
-        Err(Status::unimplemented("never asked"))
+        Err(Status::unimplemented("not called in this test"))
     }
     async fn snapshot(&self, _: Request<Streaming<SnapshotPart>>) -> Result<Response<Frame>, Status> {
         Ok(Response::new(Frame { body: self.answers[0].clone() }))
     }
     async fn transfer_leader(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
-        Err(Status::unimplemented("never asked"))
+        Err(Status::unimplemented("not called in this test"))
     }
     async fn read_index(&self, _: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {
         Ok(Response::new(ReadIndexResponse { index: u64::MAX }))
@@ -56,78 +56,88 @@ impl raft_server::Raft for Liar {
     }
 }
 
-/// A leader whose learner lies goes on to lead, and says what it hears.
+/// A leader that gets invalid responses from a learner stays the leader and reports the error in its status.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_follower_is_not_believed_has_a_name() {
+async fn invalid_append_responses_are_reported_and_the_leader_keeps_leading() {
     type Answer = AppendEntriesResponse<Types>;
-    let said = |answer: &Answer| rmp_serde::to_vec_named(answer).expect("encode");
-    for (name, answers, wanted) in [
-        ("nonsense", vec![vec![0xc1; 9]], "its answer is not believed"),
-        ("nothing", vec![Vec::new()], "its answer is not believed"),
+    let encode = |response: &Answer| rmp_serde::to_vec_named(response).expect("encode");
+    for (name, responses, expected) in [
+        ("nonsense", vec![vec![0xc1; 9]], "sent an invalid response"),
+        ("empty body", vec![Vec::new()], "sent an invalid response"),
         (
-            "the last term",
-            vec![said(&Answer::HigherVote(Vote::new(u64::MAX, 2)))],
+            "maximum term",
+            vec![encode(&Answer::HigherVote(Vote::new(u64::MAX, 2)))],
             "term 18446744073709551615",
         ),
-        ("an older term", vec![said(&Answer::HigherVote(Vote::new(0, 2)))], "in place of"),
-        ("that it was elected", vec![said(&Answer::HigherVote(Vote::new_committed(9, 1)))], "in place of"),
+        ("an older term", vec![encode(&Answer::HigherVote(Vote::new(0, 2)))], "does not supersede"),
         (
-            "that it has everything",
-            vec![said(&Answer::PartialSuccess(Some(id(1, 1 << 40))))],
-            "which it was not sent",
+            "names the sender as elected",
+            vec![encode(&Answer::HigherVote(Vote::new_committed(9, 1)))],
+            "does not supersede",
         ),
-        ("that nothing fits", vec![said(&Answer::Conflict)], "a conflict with the beginning of the log"),
+        (
+            "acknowledges unsent entries",
+            vec![encode(&Answer::PartialSuccess(Some(id(1, 1 << 40))))],
+            "which was not sent",
+        ),
+        ("always conflicts", vec![encode(&Answer::Conflict)], "a conflict with the start of the log"),
     ] {
         let folder = tempfile::tempdir().expect("tempdir");
         let mut options = Options::new(1, "test", folder.path());
         options.free_bytes_min = 0;
         let port = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         options.node_addr = port.local_addr().expect("address").to_string();
-        let one = Raft::open(options).await.expect("open");
-        let served = tonic::transport::Server::builder().add_service(one.grpc_service());
+        let leader = Raft::open(options).await.expect("open");
+        let served = tonic::transport::Server::builder().add_service(leader.grpc_service());
         let served = tokio::spawn(served.serve_with_incoming(TcpIncoming::from(port)));
-        one.init(BTreeMap::from([(1, one.own_info())])).await.expect("init");
-        eventually("node 1 leads", || one.leadership().borrow().is_leader.then_some(())).await;
+        leader.init(BTreeMap::from([(1, leader.own_info())])).await.expect("init");
+        eventually("node 1 leads", || leader.leadership().borrow().is_leader.then_some(())).await;
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let node_addr = listener.local_addr().expect("address").to_string();
-        let liar = Arc::new(Liar { answers, asked: Default::default() });
-        let serving = tonic::transport::Server::builder().add_service(RaftServer::from_arc(liar.clone()));
+        let follower = Arc::new(Liar { answers: responses, asked: Default::default() });
+        let serving = tonic::transport::Server::builder().add_service(RaftServer::from_arc(follower.clone()));
         let serving = tokio::spawn(serving.serve_with_incoming(TcpIncoming::from(listener)));
-        let unfit = one.identify(2, &node_addr).await.expect_err("no node has such an incarnation");
-        assert!(unfit.to_string().contains("its incarnation"), "{unfit}");
+        let error = leader.identify(2, &node_addr).await.expect_err("the incarnation is invalid");
+        assert!(error.to_string().contains("its incarnation"), "{error}");
 
-        // Its own membership is committed: only then may it be changed.
-        tokio::time::timeout(DEADLINE, one.read_barrier()).await.expect("in time").expect("it leads");
+        // The membership can change only after the initial one is committed.
+        tokio::time::timeout(DEADLINE, leader.read_barrier()).await.expect("in time").expect("node 1 leads");
         let info = NodeInfo { node_addr, incarnation: "two".to_owned(), ..NodeInfo::default() };
-        one.add_learner(2, info).await.expect("added");
-        let trouble = || one.status().peers.get(&2)?.trouble.clone();
-        eventually(&format!("{name}: it says {wanted}"), || trouble().filter(|why| why.contains(wanted)))
-            .await;
-        let asked = liar.asked.load(std::sync::atomic::Ordering::SeqCst);
-        eventually("it is asked again", || {
-            (liar.asked.load(std::sync::atomic::Ordering::SeqCst) > asked + 2).then_some(())
+        leader.add_learner(2, info).await.expect("added");
+        let last_error = || leader.status().peers.get(&2)?.trouble.clone();
+        eventually(&format!("{name}: the status reports {expected}"), || {
+            last_error().filter(|reason| reason.contains(expected))
         })
         .await;
-        assert!(one.leadership().borrow().is_leader, "{name}");
-        tokio::time::timeout(DEADLINE, one.read_barrier()).await.expect("in time").expect("it still leads");
-        one.shutdown().await;
+        let calls = follower.asked.load(std::sync::atomic::Ordering::SeqCst);
+        eventually("the leader retries", || {
+            (follower.asked.load(std::sync::atomic::Ordering::SeqCst) > calls + 2).then_some(())
+        })
+        .await;
+        assert!(leader.leadership().borrow().is_leader, "{name}");
+        tokio::time::timeout(DEADLINE, leader.read_barrier())
+            .await
+            .expect("in time")
+            .expect("node 1 still leads");
+        leader.shutdown().await;
         serving.abort();
         served.abort();
     }
 }
 
-/// The answers that only a voter gives.
 #[test]
-fn what_a_voter_is_not_believed_has_a_name() {
-    let asked = VoteRequest::<Types>::new(Vote::new(5, 1), Some(id(4, 7)));
-    let answer = |vote: Vote, last| believe::vote_answer(&asked, &VoteResponse::new(vote, last, false));
-    assert_eq!(answer(Vote::new_committed(6, 2), Some(id(6, 9))), Ok(()));
-    assert!(answer(Vote::new(u64::MAX, 2), None).unwrap_err().contains("term"));
-    assert!(answer(Vote::new(5, 1), Some(id(5, u64::MAX))).unwrap_err().contains("log index"));
+fn invalid_vote_and_snapshot_responses_are_rejected_with_a_reason() {
+    let request = VoteRequest::<Types>::new(Vote::new(5, 1), Some(id(4, 7)));
+    let validate_vote =
+        |vote: Vote, last| believe::vote_answer(&request, &VoteResponse::new(vote, last, false));
+    assert_eq!(validate_vote(Vote::new_committed(6, 2), Some(id(6, 9))), Ok(()));
+    assert!(validate_vote(Vote::new(u64::MAX, 2), None).unwrap_err().contains("term"));
+    assert!(validate_vote(Vote::new(5, 1), Some(id(5, u64::MAX))).unwrap_err().contains("log index"));
     let sent = Vote::new_committed(5, 1);
-    let installed = |vote| believe::snapshot_answer(&sent, &openraft::raft::SnapshotResponse::new(vote));
-    assert_eq!(installed(sent), Ok(()));
-    assert_eq!(installed(Vote::new_committed(6, 2)), Ok(()));
-    assert!(installed(Vote::new(4, 2)).unwrap_err().contains("in place of"));
-    assert!(installed(Vote::new_committed(9, 1)).unwrap_err().contains("in place of"));
+    let validate_snapshot =
+        |vote| believe::snapshot_answer(&sent, &openraft::raft::SnapshotResponse::new(vote));
+    assert_eq!(validate_snapshot(sent), Ok(()));
+    assert_eq!(validate_snapshot(Vote::new_committed(6, 2)), Ok(()));
+    assert!(validate_snapshot(Vote::new(4, 2)).unwrap_err().contains("does not supersede"));
+    assert!(validate_snapshot(Vote::new_committed(9, 1)).unwrap_err().contains("does not supersede"));
 }

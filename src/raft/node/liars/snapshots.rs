@@ -1,4 +1,4 @@
-//! Snapshots of a leader that lies, or that do not decode.
+//! Tests of invalid and undecodable snapshots.
 
 use std::collections::BTreeMap;
 
@@ -27,89 +27,93 @@ fn head(
     snapshot_part::Part::Head(rmp_serde::to_vec_named(&(vote, meta)).expect("encode"))
 }
 
-/// Calls go over the wire: only so there are streams.
-async fn send(stage: &Stage, parts: Vec<Option<snapshot_part::Part>>) -> Result<Response<Frame>, Status> {
+/// Sends snapshot parts over a real connection, which is the only way to get a gRPC stream.
+async fn send(env: &Stage, parts: Vec<Option<snapshot_part::Part>>) -> Result<Response<Frame>, Status> {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = listener.local_addr().expect("address");
-    let serving = tonic::transport::Server::builder().add_service(stage.raft.grpc_service());
+    let serving = tonic::transport::Server::builder().add_service(env.raft.grpc_service());
     let serving = tokio::spawn(serving.serve_with_incoming(TcpIncoming::from(listener)));
     let mut client = RaftClient::connect(format!("http://{address}")).await.expect("connect");
     let parts = parts.into_iter().map(|part| SnapshotPart { part });
-    let answer = client.snapshot(stage.stamped(tokio_stream::iter(parts.collect::<Vec<_>>()))).await;
+    let response = client.snapshot(env.stamped(tokio_stream::iter(parts.collect::<Vec<_>>()))).await;
     serving.abort();
-    answer
+    response
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_snapshot_is_not_believed_has_a_name() {
-    let stage = member().await;
+async fn invalid_snapshots_are_rejected_with_a_reason() {
+    let env = member().await;
     let leader = Vote::new_committed(2, 2);
-    let (image, _, own) = stage.raft.applied_image();
+    let (image, _, stored) = env.raft.applied_image();
     let whole = image.encode().expect("encode");
-    let good = own.membership().clone();
+    let good = stored.membership().clone();
     let data = |bytes: &[u8]| Some(snapshot_part::Part::Data(bytes.to_vec()));
-    let fit = || Some(head(leader, Some(id(2, 9)), Some((id(1, 0), good.clone()))));
+    let valid_header = || Some(head(leader, Some(id(2, 9)), Some((id(1, 0), good.clone()))));
     let half = &whole[..whole.len() / 2];
     let cases: Vec<(&str, Vec<Option<snapshot_part::Part>>, &str)> = vec![
-        ("nothing", vec![], "begins with its head"),
-        ("no head", vec![data(&whole)], "begins with its head"),
-        ("a head of nonsense", vec![Some(snapshot_part::Part::Head(vec![0xc1; 40]))], "not understood"),
-        ("an empty part", vec![fit(), None], "an empty part"),
-        ("two heads", vec![fit(), fit()], "one head, then data"),
+        ("empty stream", vec![], "must begin with its header"),
+        ("no header", vec![data(&whole)], "must begin with its header"),
+        ("undecodable header", vec![Some(snapshot_part::Part::Head(vec![0xc1; 40]))], "cannot be decoded"),
+        ("an empty part", vec![valid_header(), None], "an empty part"),
+        ("two headers", vec![valid_header(), valid_header()], "more than one header"),
         (
-            "of nothing",
+            "no last log id",
             vec![Some(head(leader, None, Some((id(1, 0), good.clone()))))],
-            "a snapshot of nothing",
+            "has no last log id",
         ),
         (
-            "in another's name",
+            "names a third node as leader",
             vec![Some(head(Vote::new_committed(2, 3), Some(id(2, 9)), None))],
-            "node 2 speaks for node 3",
+            "node 2 sent a vote that names node 3",
         ),
         (
-            "the last index",
+            "maximum index",
             vec![Some(head(leader, Some(id(2, u64::MAX)), None))],
-            "at log index 18446744073709551615",
+            "implausible log index 18446744073709551615",
         ),
-        ("of a later term", vec![Some(head(leader, Some(id(3, 9)), None))], "of term 3, in term 2"),
         (
-            "against what is committed",
-            vec![Some(head(leader, Some(id(2, 0)), Some((id(1, 0), good.clone()))))],
-            "though 0 of term 1 is committed here",
+            "from a later term",
+            vec![Some(head(leader, Some(id(3, 9)), None))],
+            "from term 3, later than the message's term 2",
         ),
-        ("no membership", vec![Some(head(leader, Some(id(2, 9)), None))], "without a membership"),
+        (
+            "conflicts with a committed entry",
+            vec![Some(head(leader, Some(id(2, 0)), Some((id(1, 0), good.clone()))))],
+            "but entry 0 of term 1 is committed on this node",
+        ),
+        ("no membership", vec![Some(head(leader, Some(id(2, 9)), None))], "has no membership"),
         (
             "a later membership",
             vec![Some(head(leader, Some(id(2, 9)), Some((id(2, 10), good.clone()))))],
-            "after its end",
+            "after its last entry",
         ),
         (
             "no voters",
             vec![Some(head(leader, Some(id(2, 9)), Some((id(1, 0), membership(&[], &[])))))],
-            "names no voters",
+            "has no voters",
         ),
-        ("no data", vec![fit()], "its snapshot is damaged"),
-        ("half of it", vec![fit(), data(half)], "its snapshot is damaged"),
-        ("nonsense", vec![fit(), data(&[0xff; 5_000])], "its snapshot is damaged"),
+        ("no data", vec![valid_header()], "the snapshot is damaged"),
+        ("truncated data", vec![valid_header(), data(half)], "the snapshot is damaged"),
+        ("nonsense", vec![valid_header(), data(&[0xff; 5_000])], "the snapshot is damaged"),
     ];
-    for (name, parts, wanted) in cases {
-        refused(name, send(&stage, parts).await, wanted);
+    for (name, parts, expected) in cases {
+        refused(name, send(&env, parts).await, expected);
     }
-    assert_eq!((stage.raft.status().snapshot, stage.raft.status().stopped), (None, None));
-    // The same in chunks, and whole, from one who tells the truth.
-    let mut parts = vec![fit()];
+    assert_eq!((env.raft.status().snapshot, env.raft.status().stopped), (None, None));
+    // A valid snapshot is installed, even in very small chunks.
+    let mut parts = vec![valid_header()];
     parts.extend(whole.chunks(7).map(data));
-    send(&stage, parts).await.expect("it is installed");
-    eventually("the snapshot is there", || stage.raft.status().snapshot.filter(|index| *index == 9)).await;
-    goes_on(&stage).await;
-    stage.raft.shutdown().await;
+    send(&env, parts).await.expect("the snapshot is accepted");
+    eventually("the snapshot is installed", || env.raft.status().snapshot.filter(|index| *index == 9)).await;
+    goes_on(&env).await;
+    env.raft.shutdown().await;
 }
 
 proptest! {
     #![proptest_config(cases(150))]
 
     #[test]
-    fn a_spoilt_snapshot_is_damaged_or_another(count in 0..40_u64, spoils in spoils()) {
+    fn corrupted_snapshot_decodes_or_fails_with_a_short_error(count in 0..40_u64, spoils in spoils()) {
         let mut image = Image {
             format: 1,
             version: env!("CARGO_PKG_VERSION").to_owned(),
