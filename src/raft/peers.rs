@@ -1,7 +1,7 @@
-//! Connections to the other nodes: kept, opened on first use, and opened anew when they break.
+//! Persistent connections to the other nodes. Each is opened on first use and reopened when it breaks.
 //!
-//! Heartbeats, snapshots and everything else each have their own, so that none waits behind another. The name in an
-//! address is resolved at each dial.
+//! Each kind of traffic has its own connection, so that a snapshot cannot delay heartbeats, for example. Host
+//! names are resolved on every connection attempt.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,28 +15,26 @@ use super::gate::{Me, Stamp};
 use super::ports::{Line, Net};
 use super::types::{LogId, NodeInfo};
 
-/// A connection to one peer whose calls carry who makes them and whom they are for.
+/// A connection to one peer that adds the identities of caller and receiver to each call.
 pub type PeerChannel = InterceptedService<Line, Stamp>;
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// Log entries, votes, read indexes.
+    /// Log entries and votes.
     Log,
-    /// Heartbeats.
     Heartbeat,
-    /// Snapshots.
     Snapshot,
-    /// The caller's own services.
+    /// Read-index requests and the other services on the node port.
     Other,
 }
 
-/// What is known about a peer from calls to it.
+/// The results of recent calls to a peer.
 #[derive(Debug, Clone, Default)]
 pub struct Contact {
-    /// When it last answered.
+    /// The time of the last response.
     pub answered: Option<Instant>,
-    /// What the last call ended with, when that was no answer.
+    /// The error of the last call, if that call failed.
     pub trouble: Option<String>,
 }
 
@@ -46,14 +44,14 @@ pub struct Peers {
     net: Arc<dyn Net>,
     lines: Mutex<HashMap<(u64, Lane), (String, Line)>>,
     contacts: Mutex<HashMap<u64, Contact>>,
-    /// Newest entry that a peer acknowledged to this leader, with the leader's term.
+    /// For each peer, this node's term as leader and the last entry that the peer acknowledged in that term.
     acknowledged: Mutex<HashMap<u64, (u64, LogId)>>,
-    /// What the newest membership says: openraft's clients keep what was true when they were made.
+    /// The nodes of the latest membership. openraft's clients only know the addresses from when they were
+    /// created.
     book: Mutex<HashMap<u64, NodeInfo>>,
 }
 
 impl Peers {
-    /// None yet.
     pub fn new(me: Arc<Me>, net: Arc<dyn Net>) -> Arc<Self> {
         Arc::new(Peers {
             me,
@@ -65,70 +63,70 @@ impl Peers {
         })
     }
 
-    /// Who this node is.
     pub fn me(&self) -> &Arc<Me> {
         &self.me
     }
 
-    /// Takes note of the newest membership.
+    /// Records the latest membership.
     pub fn learn(&self, nodes: HashMap<u64, NodeInfo>) {
         *self.book.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
     }
 
-    /// What is known of `node_id` by now, when `node` was true at some time: its address may have changed, its
-    /// incarnation never does.
+    /// Returns the latest membership entry of `node_id` if it has the same incarnation as `node`, and
+    /// otherwise `node`. A node's address can change, but its incarnation cannot.
     pub fn current(&self, node_id: u64, node: &NodeInfo) -> NodeInfo {
-        let book = self.book.lock().unwrap_or_else(PoisonError::into_inner);
-        let newer = book.get(&node_id).filter(|newer| newer.incarnation == node.incarnation);
+        let members = self.book.lock().unwrap_or_else(PoisonError::into_inner);
+        let newer = members.get(&node_id).filter(|newer| newer.incarnation == node.incarnation);
         newer.unwrap_or(node).clone()
     }
 
-    /// The connection to that node; dials nothing by itself.
+    /// Returns the channel to a node. It connects on first use.
     pub fn channel(&self, node_id: u64, node: &NodeInfo, lane: Lane) -> Result<PeerChannel, PeerError> {
-        let (line, stamp) = self.line(node_id, node, lane)?;
-        Ok(InterceptedService::new(line, stamp))
+        let (connection, stamp) = self.line(node_id, node, lane)?;
+        Ok(InterceptedService::new(connection, stamp))
     }
 
-    /// The parts of [`Peers::channel`], for callers that put something of their own between them. Over TCP only.
+    /// Returns the connection and the interceptor of [`Peers::channel`] separately, so that the caller can
+    /// insert a layer between them. Works only over TCP.
     pub fn parts(&self, node_id: u64, node: &NodeInfo, lane: Lane) -> Result<(Channel, Stamp), PeerError> {
         match self.line(node_id, node, lane)? {
             (Line::Tcp(channel), stamp) => Ok((channel, stamp)),
-            (Line::Other(_), _) => Err(bad(node_id, node, "it is not reached over TCP".to_owned())),
+            (Line::Other(_), _) => Err(bad(node_id, node, "the connection does not use TCP".to_owned())),
         }
     }
 
     fn line(&self, node_id: u64, node: &NodeInfo, lane: Lane) -> Result<(Line, Stamp), PeerError> {
         let bad = |what: String| bad(node_id, node, what);
         let stamp = Stamp::new(self.me.clone(), node_id, &node.incarnation)
-            .ok_or_else(|| bad("its incarnation is no plain text".to_owned()))?;
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((address, line)) = lines.get(&(node_id, lane))
+            .ok_or_else(|| bad("the node's incarnation is not printable ASCII".to_owned()))?;
+        let mut connections = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((address, connection)) = connections.get(&(node_id, lane))
             && *address == node.node_addr
         {
-            return Ok((line.clone(), stamp));
+            return Ok((connection.clone(), stamp));
         }
-        let line = self.dial_lazily(node_id, &node.node_addr).map_err(bad)?;
-        lines.insert((node_id, lane), (node.node_addr.clone(), line.clone()));
-        Ok((line, stamp))
+        let connection = self.dial_lazily(node_id, &node.node_addr).map_err(bad)?;
+        connections.insert((node_id, lane), (node.node_addr.clone(), connection.clone()));
+        Ok((connection, stamp))
     }
 
-    /// Lets go of all connections: the next call to a peer dials it anew, with the certificates of then.
+    /// Drops all connections, so that the next call to each peer reconnects with the current certificates.
     pub fn dial_anew(&self) {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// A connection to whoever listens at `address` and can show that it is `node_id`.
+    /// Returns a new connection to `address`. With TLS, the server must prove that it is `node_id`.
     pub fn dial_lazily(&self, node_id: u64, address: &str) -> Result<Line, String> {
         self.net.dial_lazily(node_id, address)
     }
 
-    /// What calls to that node have shown.
+    /// Returns the results of recent calls to a node.
     pub fn contact(&self, node_id: u64) -> Contact {
         let contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
         contacts.get(&node_id).cloned().unwrap_or_default()
     }
 
-    /// Takes note that `node_id` has everything up to `upto` of the log of the leader of `term`, this node.
+    /// Records that `node_id` has acknowledged the log up to `upto` to this node as the leader of `term`.
     pub(super) fn acknowledged(&self, node_id: u64, term: u64, upto: LogId) {
         let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = acknowledged.entry(node_id).or_insert((term, upto));
@@ -137,10 +135,12 @@ impl Peers {
         }
     }
 
-    /// Whether `node_id` acknowledged `entry` of the log of the leader of `term`, this node.
+    /// Returns whether `node_id` has acknowledged `entry` to this node as the leader of `term`.
     pub(super) fn has_acknowledged(&self, node_id: u64, term: u64, entry: &LogId) -> bool {
         let acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
-        acknowledged.get(&node_id).is_some_and(|(of, upto)| *of == term && upto >= entry)
+        acknowledged
+            .get(&node_id)
+            .is_some_and(|(acknowledged_term, upto)| *acknowledged_term == term && upto >= entry)
     }
 
     pub(super) fn answered(&self, node_id: u64) {
@@ -148,18 +148,18 @@ impl Peers {
         let contact = contacts.entry(node_id).or_default();
         contact.answered = Some(Instant::now());
         if contact.trouble.take().is_some() {
-            tracing::info!(node = node_id, "peer answers again");
+            tracing::info!(node = node_id, "peer is responding again");
         }
     }
 
-    pub(super) fn failed(&self, node_id: u64, what: String) {
+    pub(super) fn failed(&self, node_id: u64, error: String) {
         let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
         let contact = contacts.entry(node_id).or_default();
-        // Once for each kind of trouble, not for each of many calls a second.
-        if contact.trouble.as_ref() != Some(&what) {
-            tracing::warn!(node = node_id, "peer: {what}");
+        // Log only when the error changes, because many calls fail every second.
+        if contact.trouble.as_ref() != Some(&error) {
+            tracing::warn!(node = node_id, "call to peer failed: {error}");
         }
-        contact.trouble = Some(what);
+        contact.trouble = Some(error);
     }
 }
 

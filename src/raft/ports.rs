@@ -1,6 +1,6 @@
-//! What a node's Raft stands on, and nothing of how it is made: its disk, the ways to the other nodes, its process. The
-//! daemon has this machine's (`store::dir`, `tcp`, tokio); the simulation has its own, and runs all the rest of this
-//! module as it is.
+//! Traits for what Raft needs from its environment: a disk, a network and a process. The daemon uses the real
+//! ones (`store::dir`, `tcp`, tokio). The simulation supplies its own, and runs the rest of this module
+//! unchanged.
 
 use std::io;
 use std::sync::Arc;
@@ -18,44 +18,44 @@ pub use super::store::base::{Base, Batch, Found, Pair, Pairs, Slots, StartQueue,
 pub use super::store::high_water::{BYTES as MARK_BYTES, blank as blank_mark};
 pub use super::store::sync::{Job, Queue, Worker};
 
-/// The directory of a node, and the disk it lies on.
+/// A node's data directory and the disk that holds it.
 pub trait Disk: Send + Sync {
-    /// Takes the directory, which is made if it is nobody's. May take long.
+    /// Locks and opens the directory, creating it if necessary. May block for a long time.
     fn open(&self, options: &Options) -> Result<Directory, OpenError>;
-    /// Bytes that may still be written there.
+    /// Returns the free space on the disk.
     fn free_bytes(&self) -> io::Result<u64>;
 }
 
-/// A directory that this process holds.
+/// A data directory that this process has locked.
 pub struct Directory {
-    /// Its random name (P9).
+    /// The directory's random id (P9).
     pub incarnation: String,
-    /// Its database.
+    /// The directory's database.
     pub found: Found,
 }
 
-/// Ways to other nodes.
+/// The network to the other nodes.
 pub trait Net: Send + Sync {
-    /// A connection to whoever listens at `address` and can show that it is `node_id`, made on first use, and anew when
-    /// it breaks. The error is for people.
+    /// Returns a connection to `address` that is opened on first use and reopened when it breaks. With TLS,
+    /// the server must prove that it is `node_id`. The error is a human-readable message.
     fn dial_lazily(&self, node_id: u64, address: &str) -> Result<Line, String>;
 }
 
-/// A connection over which gRPC is spoken.
+/// A connection that carries gRPC.
 #[derive(Clone)]
 pub enum Line {
     /// HTTP/2 over TCP.
     Tcp(Channel),
-    /// Anything else.
+    /// Another transport, such as the simulated network.
     Other(Arc<dyn Carrier>),
 }
 
-/// The end of a call: an answer, or the transport's words.
+/// The future of a call's response or transport error.
 pub type Carried = BoxFuture<'static, Result<http::Response<Body>, StdError>>;
 
-/// Whoever brings a call to its other end, and the answer back.
+/// A transport that delivers a request to a peer and returns the response.
 pub trait Carrier: Send + Sync {
-    /// Begins when it is polled, ends when it is dropped.
+    /// Sends a request. The call starts when the future is polled, and is cancelled when it is dropped.
     fn carry(&self, call: http::Request<Body>) -> Carried;
 }
 
@@ -79,21 +79,19 @@ impl Service<http::Request<Body>> for Line {
     }
 }
 
-/// The process that a node's tasks live in, where it is not simply this one.
+/// A simulated process in which a node's tasks run.
 pub trait Process: Send + Sync {
-    /// What is to be spawned in place of `task`.
+    /// Wraps `task`. The caller spawns the result in its place.
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
-    /// 64 random bits.
+    /// Returns 64 random bits.
     fn chance(&self) -> u64;
 }
 
-/// All of it, for one node.
+/// The environment of one node.
 #[derive(Clone)]
 pub struct Ports {
-    /// Its disk.
     pub disk: Arc<dyn Disk>,
-    /// The ways to the others.
     pub net: Arc<dyn Net>,
-    /// Its process; `None`: this one, with its threads and its chance.
+    /// The simulated process; `None` uses the real threads and the system's randomness.
     pub process: Option<Arc<dyn Process>>,
 }

@@ -1,8 +1,9 @@
-//! When the group is lost: a backup of the state, a group made from a backup, and a group made from one survivor.
+//! Disaster recovery: taking a backup of the state, and creating a group from a backup or from one surviving
+//! node.
 //!
-//! The last two make a *new* group of one voter, with the old name, a new generation and a new incarnation: nothing of
-//! the old group can talk to it, nor vote in it. They write a database of its own and switch to it by replacing
-//! `identity.json`; what was there stays on the disk under its old name.
+//! Both ways create a new group with one voter. It keeps the old name but gets a new generation and a new
+//! incarnation, so nodes of the old group can neither call it nor vote in it. Both write a new database and
+//! switch to it by replacing `identity.json`. An old database stays on disk under its old name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,7 +24,7 @@ use crate::core::replicated::State;
 /// First bytes of a backup.
 const MAGIC: &[u8] = b"quorate-backup-1\n";
 
-/// What stands behind [`MAGIC`] and a checksum, as MessagePack with named fields.
+/// The body of a backup. It follows [`MAGIC`] and a checksum, as MessagePack with named fields.
 #[derive(Serialize, Deserialize)]
 struct Backup {
     version: String,
@@ -34,58 +35,43 @@ struct Backup {
     image: Bytes,
 }
 
-/// Why a backup was not taken or not used. Nothing was changed.
+/// Failure to take a backup or to recover a group. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum RescueError {
-    /// The data directory.
+    /// The data directory cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The bytes given.
+    /// The given bytes are not a backup that can be restored here.
     #[error("this is not a usable backup: {what}")]
-    Backup {
-        /// What is wrong with them.
-        what: String,
-    },
-    /// The directory holds somebody's state already.
+    Backup { what: String },
+    /// The directory already holds a node's state.
     #[error(
-        "data directory {path} is in use already, by node {node_id} of group {group}; a backup is restored into an empty one"
+        "data directory {path} is already used by node {node_id} of group {group}; restore the \
+         backup into an empty directory"
     )]
-    InUse {
-        /// The directory.
-        path: PathBuf,
-        /// Its node.
-        node_id: u64,
-        /// Its group.
-        group: String,
-    },
-    /// There is nothing to rebuild from.
+    InUse { path: PathBuf, node_id: u64, group: String },
+    /// The directory has no state to rebuild from.
     #[error("data directory {path} never belonged to an initialised group")]
-    Empty {
-        /// The directory.
-        path: PathBuf,
-    },
-    /// The state as it stands there cannot be used.
+    Empty { path: PathBuf },
+    /// The state cannot be read, encoded or written.
     #[error("the state cannot be used: {what}")]
-    State {
-        /// Why.
-        what: String,
-    },
+    State { what: String },
 }
 
-/// A group of one, made from a survivor or a backup.
+/// A one-node group created from a survivor or a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rebuilt {
-    /// The new name of the data directory.
+    /// The data directory's new incarnation.
     pub incarnation: String,
-    /// The new generation of the group.
+    /// The group's new generation.
     pub generation: u64,
-    /// Newest log index that is in the state.
+    /// The last log index that the state includes.
     pub index: u64,
-    /// Where the old database still lies, if there was one.
+    /// The path of the old database, if there was one.
     pub kept: Option<PathBuf>,
 }
 
-/// The old group's end, as far as its survivor or its backup knows it.
+/// The final state of the old group, as far as the survivor or the backup has it.
 struct Legacy {
     image: Image,
     term: u64,
@@ -94,8 +80,8 @@ struct Legacy {
 }
 
 impl Raft {
-    /// The state as it is applied here, for [`restore_into`]. Pass a [read barrier](Raft::read_barrier) first if it
-    /// must contain everything acknowledged so far.
+    /// Encodes the state as applied on this node, for [`restore_into`]. Call [`Raft::read_barrier`] first if
+    /// the backup must contain every acknowledged write.
     pub fn backup(&self) -> Result<Bytes, RescueError> {
         let (image, last, _) = self.applied_image();
         let state = |error: std::io::Error| RescueError::State { what: error.to_string() };
@@ -116,8 +102,8 @@ impl Raft {
     }
 }
 
-/// Makes `options.data_dir`, which must be empty, a new group of this one node, with the state of `backup` after
-/// `edit` (where the caller disables what must not start by itself). The node must not run.
+/// Creates a one-node group in the empty directory `options.data_dir`, from the state in `backup`. `edit`
+/// lets the caller disable whatever must not start automatically. The node must not be running.
 pub async fn restore_into(
     options: &Options,
     backup: &[u8],
@@ -126,7 +112,10 @@ pub async fn restore_into(
     options.check()?;
     let backup = decode(backup)?;
     if backup.group != options.group {
-        let what = format!("it is of group {:?}, the configured group is {:?}", backup.group, options.group);
+        let what = format!(
+            "it belongs to group {:?}, but the configured group is {:?}",
+            backup.group, options.group
+        );
         return Err(RescueError::Backup { what });
     }
     let image =
@@ -135,16 +124,19 @@ pub async fn restore_into(
     if let Some(Identity { node_id, group, state: Made::Ready, .. }) = dir.identity()? {
         return Err(RescueError::InUse { path: options.data_dir.clone(), node_id, group });
     }
-    let legacy = Legacy { image, term: backup.term, index: backup.index, generation: backup.generation };
+    let recovered = Legacy { image, term: backup.term, index: backup.index, generation: backup.generation };
     let identity = Identity::fresh(options);
-    // Nobody's until it is whole: an interruption leaves a directory that is made anew.
+    // The directory stays in state `creating` until it is complete, so an interrupted restore can be
+    // repeated.
     dir.commit(&identity)?;
-    found(dir, options, identity, legacy, edit, None).await
+    found(dir, options, identity, recovered, edit, None).await
 }
 
-/// Makes the survivor in `options.data_dir` a new group of this one node, from everything in its log, committed or
-/// not, after `edit`. UNSAFE: entries that only the lost nodes had are gone, and if the lost nodes are not dead, there
-/// are two groups. The node must not run.
+/// Turns the surviving node in `options.data_dir` into a one-node group, from all entries in its log,
+/// committed or not. `edit` is applied to the resulting state. The node must not be running.
+///
+/// UNSAFE: entries that only the lost nodes had are gone, and if those nodes are still alive, there will be
+/// two groups.
 pub async fn rebuild_unsafe(
     options: &Options,
     edit: impl FnOnce(&mut State),
@@ -154,19 +146,19 @@ pub async fn rebuild_unsafe(
     let dir = DataDir::lock(options)?;
     let old = dir.owned_by(options)?.filter(|old| old.state == Made::Ready).ok_or_else(empty)?;
     let kept = options.data_dir.join(&old.database);
-    let legacy = {
+    let recovered = {
         let (store, _closed) = dir.open_beside(&old, options)?;
         last_words(&store)
             .map_err(|error| RescueError::State { what: error.to_string() })?
             .ok_or_else(empty)?
     };
-    found(dir, options, Identity::fresh(options), legacy, edit, Some(kept)).await
+    found(dir, options, Identity::fresh(options), recovered, edit, Some(kept)).await
 }
 
-/// Everything the survivor has: its snapshot and each entry after it.
+/// Rebuilds the state from the survivor's snapshot and every entry after it.
 fn last_words(store: &Arc<Store>) -> std::io::Result<Option<Legacy>> {
     let applied = Applied::new();
-    // Kept until the log is replayed: it fills `applied` from the snapshot.
+    // Restoring the state machine loads the snapshot into `applied`.
     let _machine = Machine::restore(store.clone(), applied.clone())?;
     let begin = applied.last().map_or(0, |last| last.index() + 1);
     for entry in store.entries(begin.., usize::MAX)? {
@@ -179,18 +171,18 @@ fn last_words(store: &Arc<Store>) -> std::io::Result<Option<Legacy>> {
     Ok(Some(Legacy { image, term, index: last.index(), generation: store.generation()? }))
 }
 
-/// Writes the new group's database and makes it the valid one.
+/// Writes the new group's database and switches the directory to it.
 async fn found(
     dir: DataDir,
     options: &Options,
     mut identity: Identity,
-    legacy: Legacy,
+    recovered: Legacy,
     edit: impl FnOnce(&mut State),
     kept: Option<PathBuf>,
 ) -> Result<Rebuilt, RescueError> {
-    let Legacy { mut image, term, index, generation } = legacy;
+    let Legacy { mut image, term, index, generation } = recovered;
     edit(&mut image.state);
-    // No membership entry says so to the new group's state: its first words are a snapshot.
+    // The new group starts from a snapshot, so no membership entry will set the voters in its state.
     image.state.set_voters(BTreeMap::from([(options.node_id, identity.incarnation.clone())]));
     image.members_ever.insert(options.node_id, identity.incarnation.clone());
     let rebuilt =
@@ -207,7 +199,7 @@ async fn found(
     Ok(rebuilt)
 }
 
-/// The first words of the new group: one snapshot that ends with the membership of one voter.
+/// Writes the new group's initial state: one snapshot whose membership has this node as the only voter.
 async fn write_group(
     store: &Arc<Store>,
     options: &Options,
@@ -237,10 +229,12 @@ async fn write_group(
 
 fn decode(bytes: &[u8]) -> Result<Backup, RescueError> {
     let wrong = |what: String| RescueError::Backup { what };
-    let body = bytes.strip_prefix(MAGIC).ok_or_else(|| wrong("it does not begin like one".to_owned()))?;
-    let (sum, body) = body.split_first_chunk::<4>().ok_or_else(|| wrong("it is cut short".to_owned()))?;
+    let body = bytes
+        .strip_prefix(MAGIC)
+        .ok_or_else(|| wrong("it does not start with the backup header".to_owned()))?;
+    let (sum, body) = body.split_first_chunk::<4>().ok_or_else(|| wrong("it is truncated".to_owned()))?;
     if u32::from_le_bytes(*sum) != crc32fast::hash(body) {
-        return Err(wrong("it does not fit its checksum".to_owned()));
+        return Err(wrong("its checksum does not match".to_owned()));
     }
     rmp_serde::from_slice(body).map_err(|error| wrong(error.to_string()))
 }

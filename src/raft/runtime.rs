@@ -1,5 +1,5 @@
-//! Where a node's tasks run and where its chance comes from: tokio and the system's; or, within a
-//! [`Process`](super::ports::Process), whatever that makes of them. openraft's own tasks are among them.
+//! Task spawning and randomness for a node, including openraft's own tasks. They come from tokio and the
+//! system, or from a simulated [`Process`](super::ports::Process) if one is in scope.
 
 use std::future::{Future, pending};
 use std::io;
@@ -15,16 +15,16 @@ use tokio::task::JoinHandle;
 
 use super::ports::Process;
 
-// Deprecated in favour of a crate of its own; one dependency fewer is worth it.
+// This type is deprecated in favour of a separate crate. Using it saves a dependency.
 #[allow(deprecated)]
 use openraft::impls::TokioRuntime;
 
 tokio::task_local! {
-    /// Inherited by each task that one of its tasks starts.
+    /// The simulated process of the current task. Spawned tasks inherit it.
     static PROCESS: Arc<dyn Process>;
 }
 
-/// Runs `work`, and whatever it starts, in a process.
+/// Runs `work`, and every task that it spawns, in the given process.
 pub async fn within<F: Future>(process: Option<Arc<dyn Process>>, work: F) -> F::Output {
     match process {
         Some(process) => PROCESS.scope(process, work).await,
@@ -32,7 +32,7 @@ pub async fn within<F: Future>(process: Option<Arc<dyn Process>>, work: F) -> F:
     }
 }
 
-/// What is to be spawned in place of `work`, in the process of the one that calls.
+/// Wraps `work` so that it runs in the caller's process when it is spawned.
 pub fn task(work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
     match PROCESS.try_with(Arc::clone) {
         Ok(process) => process.task(PROCESS.scope(process.clone(), work).boxed()),
@@ -40,30 +40,30 @@ pub fn task(work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'stati
     }
 }
 
-/// Starts a task in the process of the one that calls.
+/// Spawns a task in the caller's process.
 pub fn spawn<T>(task: T) -> JoinHandle<T::Output>
 where
     T: Future + Send + 'static,
     T::Output: Send + 'static,
 {
     let Ok(process) = PROCESS.try_with(Arc::clone) else { return tokio::spawn(task) };
-    let (tell, mut told) = oneshot::channel();
+    let (sender, mut receiver) = oneshot::channel();
     let work = async move {
-        // Nobody may want to know.
-        let _ = tell.send(task.await);
+        // The receiver may have been dropped.
+        let _ = sender.send(task.await);
     };
     let work = process.task(PROCESS.scope(process.clone(), work).boxed());
     tokio::spawn(async move {
         work.await;
-        match told.try_recv() {
+        match receiver.try_recv() {
             Ok(output) => output,
-            // Its process is gone.
+            // The simulated process was killed.
             Err(_) => pending().await,
         }
     })
 }
 
-/// The same in that process.
+/// Spawns a task in the given process.
 pub fn spawn_within<T>(process: Option<Arc<dyn Process>>, task: T) -> JoinHandle<T::Output>
 where
     T: Future + Send + 'static,
@@ -75,7 +75,7 @@ where
     }
 }
 
-/// Work that may take long without waiting: beside the tasks, where there is more than one thread to a process.
+/// Runs blocking work on tokio's blocking pool. In a simulated process, which has one thread, runs it inline.
 pub async fn long<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     match PROCESS.try_with(|_| ()) {
         Ok(()) => Ok(work()),
@@ -87,7 +87,7 @@ fn chance() -> u64 {
     PROCESS.try_with(|process| process.chance()).unwrap_or_else(|_| rand::random())
 }
 
-/// openraft's end of it.
+/// openraft's `AsyncRuntime`, on top of the functions in this module.
 pub struct Runtime(TokioRuntime);
 
 impl std::fmt::Debug for Runtime {
@@ -96,7 +96,8 @@ impl std::fmt::Debug for Runtime {
     }
 }
 
-/// The only generators of the library's `rand` that can be had without that very release of it.
+/// Source of seeded generators. It is the only way to get openraft's generator type without depending on the
+/// same release of `rand`.
 type Seeded = DeterministicRng<TokioRuntime>;
 
 impl AsyncRuntime for Runtime {
@@ -148,7 +149,7 @@ impl AsyncRuntime for Runtime {
 
     fn thread_rng() -> Self::ThreadLocalRng {
         let generator = Seeded::scope(chance(), async { Seeded::thread_rng() });
-        generator.now_or_never().expect("it waits for nothing")
+        generator.now_or_never().expect("the future has no await point")
     }
 
     fn new(threads: usize) -> Self {

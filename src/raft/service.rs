@@ -1,4 +1,5 @@
-//! The listening end of the node port: calls from peers, checked by the gate, handed to openraft.
+//! The server for peer calls on the node port. It checks each caller with the gate, validates the message,
+//! and passes it to openraft.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,10 +31,10 @@ use crate::proto::raft::v1::{
 
 /// Largest snapshot that is accepted, in bytes.
 const SNAPSHOT_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// How long the next part of a snapshot is waited for.
+/// Timeout for the next part of a snapshot.
 const PART_WITHIN: Duration = Duration::from_secs(10);
 
-/// What answers peers' calls. Add it to the node port's router.
+/// The gRPC service for peer calls, to be added to the node port's router.
 pub type GrpcService = RaftServer<Service>;
 
 /// The service behind [`GrpcService`].
@@ -41,32 +42,27 @@ pub struct Service {
     shared: Arc<Shared>,
 }
 
-/// Parts of a node that peers' calls need.
+/// The parts of a node that peer calls need.
 pub struct Shared {
-    /// Who is this and who may call.
     pub gate: Gate,
-    /// Identity on the wire.
     pub me: Arc<super::gate::Me>,
-    /// openraft.
     pub raft: openraft::Raft<Types, Machine>,
-    /// For the generation; gone after shutdown.
+    /// The store; `None` after shutdown.
     pub store: Mutex<Option<Arc<Store>>>,
-    /// What Identify says.
     pub options: Options,
-    /// The last refusal, so that each is logged once.
+    /// The reason for the last rejected call, kept so that a repeated rejection is logged only once.
     pub refusing: Mutex<Option<String>>,
-    /// Held while a snapshot is received: one at a time lies in memory.
+    /// Held while a snapshot is received, so that only one is in memory at a time.
     pub receiving: tokio::sync::Mutex<()>,
 }
 
 impl Service {
-    /// For an open node.
     pub fn new(shared: Arc<Shared>) -> Self {
         Service { shared }
     }
 }
 
-/// Wraps it for a router.
+/// Creates the service with its message size limits.
 pub fn grpc(shared: Arc<Shared>) -> GrpcService {
     RaftServer::new(Service::new(shared))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -74,7 +70,7 @@ pub fn grpc(shared: Arc<Shared>) -> GrpcService {
 }
 
 impl Shared {
-    /// Lets a peer's call through, or says why not. A node of no group yet joins the caller's generation.
+    /// Checks the caller's identity. A node that belongs to no group yet adopts the caller's generation.
     async fn admit<T>(&self, call: Call, request: &Request<T>) -> Result<Peer, Status> {
         let (peer, generation) = self.gate.admit(call, request).map_err(|status| self.refused(status))?;
         if generation != 0 && self.me.generation.load(Ordering::Relaxed) == 0 {
@@ -83,45 +79,51 @@ impl Shared {
         Ok(peer)
     }
 
-    /// Tells the log of a refusal, unless it was told the same just before.
+    /// Logs a rejection unless it repeats the previous one, and returns it.
     fn refused(&self, status: Status) -> Status {
         let mut last = self.refusing.lock().unwrap_or_else(PoisonError::into_inner);
         if last.as_deref() != Some(status.message()) {
-            tracing::warn!("refused a peer's call: {}", status.message());
+            tracing::warn!("rejected a call from a peer: {}", status.message());
             *last = Some(status.message().to_owned());
         }
         status
     }
 
-    fn believed(&self, peer: &Peer, judged: Result<(), String>) -> Result<(), Status> {
-        judged.map_err(|what| {
-            self.refused(Status::invalid_argument(format!("node {} is not believed: {what}", peer.node_id)))
+    fn believed(&self, peer: &Peer, validation: Result<(), String>) -> Result<(), Status> {
+        validation.map_err(|reason| {
+            self.refused(Status::invalid_argument(format!(
+                "node {} sent an invalid message: {reason}",
+                peer.node_id
+            )))
         })
     }
 
-    /// What is committed here is committed: a leader that sends something else in its place makes no sense.
+    /// Checks that the leader does not send a different entry in place of one that is committed on this node.
     async fn agrees(&self, rpc: &AppendEntriesRequest<Types>) -> Result<(), String> {
         let Some(committed) = self.raft.metrics().borrow_watched().local_committed else { return Ok(()) };
         let sent = rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(RaftEntry::log_id));
         for id in sent.filter(|id| id.index() <= committed.index()) {
-            let here = match id.index() == committed.index() {
+            let local = match id.index() == committed.index() {
                 true => Some(committed),
                 false => self.log_id(id.index()).await,
             };
-            if here.is_some_and(|here| here != id) {
-                return Err(format!("another log entry {} than the one that is committed here", id.index()));
+            if local.is_some_and(|local| local != id) {
+                return Err(format!(
+                    "log entry {} differs from the entry that is committed on this node",
+                    id.index()
+                ));
             }
         }
         Ok(())
     }
 
-    /// Log id of a stored entry.
+    /// Returns the log id of the stored entry at `index`.
     async fn log_id(&self, index: u64) -> Option<LogId> {
         let store = self.store.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         store.log_id(index).await
     }
 
-    /// Newest term this node has seen.
+    /// Returns the latest term that this node has seen.
     fn term(&self) -> u64 {
         self.raft.server_metrics().borrow_watched().vote.leader_id.term
     }
@@ -133,17 +135,18 @@ impl Shared {
             .save_generation(generation)
             .await
             .map_err(|error| Status::unavailable(format!("the generation cannot be stored: {error}")))?;
-        // Whoever came first decides; the next call is then checked against it.
+        // The first caller wins. Later calls are checked against its generation.
         let _ = self.me.generation.compare_exchange(0, generation, Ordering::Relaxed, Ordering::Relaxed);
         Ok(())
     }
 
-    /// The gate goes by openraft's metrics, which follow its state a moment later. An append, or a snapshot, is answered
-    /// when the gate judges by the membership that came with it: otherwise a wiped node's vote might be heard in between (P9).
+    /// Waits until the gate sees the given membership. The gate reads openraft's metrics, which lag slightly
+    /// behind its state. An append or a snapshot that carries a membership waits for this before it is
+    /// acknowledged, or a wiped node's vote could be accepted in between (P9).
     async fn gate_knows(&self, membership: LogId) -> Result<(), Status> {
         let mut metrics = self.raft.server_metrics();
         let limit = self.options.profile.answer_timeout();
-        let seen = async {
+        let in_effect = async {
             while *metrics.borrow_watched().membership_config.log_id() < Some(membership) {
                 if metrics.changed().await.is_err() {
                     return false;
@@ -151,7 +154,7 @@ impl Shared {
             }
             true
         };
-        match tokio::time::timeout(limit, seen).await {
+        match tokio::time::timeout(limit, in_effect).await {
             Ok(true) => Ok(()),
             _ => Err(Status::unavailable("the membership is not in effect yet")),
         }
@@ -169,26 +172,26 @@ impl raft_server::Raft for Service {
         let rpc: AppendEntriesRequest<Types> = decode(&request.into_inner().body)?;
         self.shared.believed(&peer, believe::append(&rpc, peer.node_id, self.shared.term()))?;
         self.shared.believed(&peer, self.shared.agrees(&rpc).await)?;
-        let carries = !rpc.entries.is_empty();
+        let has_entries = !rpc.entries.is_empty();
         let is_membership = |entry: &&Entry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
         let membership = rpc.entries.iter().filter(is_membership).map(|entry| entry.log_id).next_back();
-        let answer = self.shared.raft.append_entries(rpc).await.map_err(stopped)?;
-        if let (Some(membership), AppendEntriesResponse::Success) = (membership, &answer) {
+        let response = self.shared.raft.append_entries(rpc).await.map_err(stopped)?;
+        if let (Some(membership), AppendEntriesResponse::Success) = (membership, &response) {
             self.shared.gate_knows(membership).await?;
         }
-        if carries {
+        if has_entries {
             self.shared.disk().promised("append reply");
         }
-        encode(&answer)
+        encode(&response)
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(Call::Voting, &request).await?;
         let rpc: VoteRequest<Types> = decode(&request.into_inner().body)?;
         self.shared.believed(&peer, believe::candidate(&rpc, peer.node_id, self.shared.term()))?;
-        let answer = self.shared.raft.vote(rpc).await.map_err(stopped)?;
+        let response = self.shared.raft.vote(rpc).await.map_err(stopped)?;
         self.shared.disk().promised("vote reply");
-        encode(&answer)
+        encode(&response)
     }
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
@@ -204,12 +207,13 @@ impl raft_server::Raft for Service {
             self.shared.receiving.try_lock().map_err(|_| busy("another snapshot is being received"))?;
         let (vote, snapshot) = self.shared.receive(&peer, request.into_inner()).await?;
         let membership = *snapshot.meta.last_membership.log_id();
-        let answer = self.shared.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-        // As with an append: it is installed where the answer bears the sender's vote.
-        if let (Some(membership), true) = (membership, answer.vote == vote) {
+        let response = self.shared.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+        // Wait for the gate, as after an append. The snapshot was installed if the response has the sender's
+        // vote.
+        if let (Some(membership), true) = (membership, response.vote == vote) {
             self.shared.gate_knows(membership).await?;
         }
-        encode(&answer)
+        encode(&response)
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
@@ -225,10 +229,10 @@ impl raft_server::Raft for Service {
     ) -> Result<Response<ReadIndexResponse>, Status> {
         self.shared.admit(Call::Member, &request).await?;
         let limit = self.shared.options.profile.answer_timeout();
-        let asked =
+        let result =
             tokio::time::timeout(limit, self.shared.raft.get_read_log_id(ReadPolicy::ReadIndex)).await;
-        let (read, _) = asked
-            .map_err(|_| Status::unavailable("no majority of the nodes answers"))?
+        let (read, _) = result
+            .map_err(|_| Status::unavailable("no quorum: a majority of the nodes is not responding"))?
             .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(ReadIndexResponse { index: read.index() }))
     }
@@ -238,10 +242,13 @@ impl raft_server::Raft for Service {
         request: Request<IdentifyRequest>,
     ) -> Result<Response<IdentifyResponse>, Status> {
         let me = &self.shared.me;
-        let asked = request.into_inner().group;
-        if asked != me.group {
-            let what = format!("this is node {} of group {}, the call is for {asked}", me.node_id, me.group);
-            return Err(Status::failed_precondition(what));
+        let requested_group = request.into_inner().group;
+        if requested_group != me.group {
+            let message = format!(
+                "this is node {} of group {}, but the call is for group {requested_group}",
+                me.node_id, me.group
+            );
+            return Err(Status::failed_precondition(message));
         }
         let initialised = self.shared.raft.is_initialized().await.map_err(stopped)?;
         Ok(Response::new(IdentifyResponse {
@@ -259,21 +266,22 @@ impl raft_server::Raft for Service {
 }
 
 impl Shared {
-    /// A whole snapshot. One that makes no sense must not reach the library, which stops the node over it; one of a newer
-    /// version may, which names that version.
+    /// Receives and validates a whole snapshot. A corrupt one is rejected here, because it would make
+    /// openraft stop the node. One from a newer version is passed on, so that the node stops with an error
+    /// that names the required version.
     async fn receive(
         &self,
         peer: &Peer,
         mut parts: Streaming<SnapshotPart>,
     ) -> Result<(Vote, Snapshot), Status> {
-        let head = match next(&mut parts).await? {
-            Some(snapshot_part::Part::Head(head)) => head,
-            _ => return Err(Status::invalid_argument("a snapshot begins with its head")),
+        let header = match next(&mut parts).await? {
+            Some(snapshot_part::Part::Head(header)) => header,
+            _ => return Err(Status::invalid_argument("a snapshot must begin with its header")),
         };
-        let (vote, meta): (Vote, SnapshotMeta) = decode(&head)?;
+        let (vote, meta): (Vote, SnapshotMeta) = decode(&header)?;
         let committed = self.raft.metrics().borrow_watched().local_committed;
-        let head = believe::snapshot(&vote, &meta, peer.node_id, self.term(), committed);
-        self.believed(peer, head)?;
+        let header = believe::snapshot(&vote, &meta, peer.node_id, self.term(), committed);
+        self.believed(peer, header)?;
         let mut data = BytesMut::new();
         while let Some(part) = next(&mut parts).await? {
             match part {
@@ -281,20 +289,20 @@ impl Shared {
                     data.extend_from_slice(&part);
                 }
                 snapshot_part::Part::Data(_) => {
-                    return Err(busy(&format!("a snapshot over {SNAPSHOT_BYTES_MAX} bytes")));
+                    return Err(busy(&format!("the snapshot is larger than {SNAPSHOT_BYTES_MAX} bytes")));
                 }
                 snapshot_part::Part::Head(_) => {
-                    return Err(Status::invalid_argument("a snapshot has one head, then data"));
+                    return Err(Status::invalid_argument("the snapshot has more than one header"));
                 }
             }
         }
         let data = data.freeze();
         let bytes = data.clone();
-        let judged = runtime::long(move || Image::decode(&bytes).map(drop)).await.map_err(stopped)?;
-        let nonsense = judged.err().filter(|error| error.kind() == std::io::ErrorKind::InvalidData);
+        let decoded = runtime::long(move || Image::decode(&bytes).map(drop)).await.map_err(stopped)?;
+        let corruption = decoded.err().filter(|error| error.kind() == std::io::ErrorKind::InvalidData);
         self.believed(
             peer,
-            nonsense.map_or(Ok(()), |error| Err(format!("its snapshot is damaged: {error}"))),
+            corruption.map_or(Ok(()), |error| Err(format!("the snapshot is damaged: {error}"))),
         )?;
         Ok((vote, Snapshot { meta, snapshot: data }))
     }
@@ -302,9 +310,13 @@ impl Shared {
 
 async fn next(parts: &mut Streaming<SnapshotPart>) -> Result<Option<snapshot_part::Part>, Status> {
     let part = tokio::time::timeout(PART_WITHIN, parts.message()).await;
-    match part.map_err(|_| Status::deadline_exceeded("the snapshot does not go on"))?? {
+    match part
+        .map_err(|_| Status::deadline_exceeded("timed out waiting for the next part of the snapshot"))??
+    {
         Some(SnapshotPart { part: Some(part) }) => Ok(Some(part)),
-        Some(SnapshotPart { part: None }) => Err(Status::invalid_argument("an empty part of a snapshot")),
+        Some(SnapshotPart { part: None }) => {
+            Err(Status::invalid_argument("the snapshot contains an empty part"))
+        }
         None => Ok(None),
     }
 }
@@ -314,11 +326,12 @@ fn busy(what: &str) -> Status {
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
-    rmp_serde::from_slice(body).map_err(|error| Status::invalid_argument(format!("not understood: {error}")))
+    rmp_serde::from_slice(body)
+        .map_err(|error| Status::invalid_argument(format!("the message cannot be decoded: {error}")))
 }
 
-fn encode<T: Serialize>(answer: &T) -> Result<Response<Frame>, Status> {
-    let body = rmp_serde::to_vec_named(answer).map_err(|error| Status::internal(error.to_string()))?;
+fn encode<T: Serialize>(response: &T) -> Result<Response<Frame>, Status> {
+    let body = rmp_serde::to_vec_named(response).map_err(|error| Status::internal(error.to_string()))?;
     Ok(Response::new(Frame { body }))
 }
 

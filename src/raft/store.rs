@@ -1,6 +1,7 @@
-//! What a node must not forget: log, vote, committed, snapshots.
+//! A node's durable state: the log, the vote, the commit index and the snapshot.
 //!
-//! Three trees (`base::Tree`) on sled (`on_sled`, the only user of sled). What is flushed when: `docs/adr/0002`.
+//! The data is in three trees (`backend::Tree`), stored by sled (`sled_backend`). `docs/adr/0002` describes
+//! what is synced when.
 
 pub mod base;
 #[cfg(test)]
@@ -39,36 +40,37 @@ const COMMITTED: &[u8] = b"committed";
 const PURGED: &[u8] = b"purged";
 const GENERATION: &[u8] = b"generation";
 
-/// The open database of one node. Shared by the log, its readers and the state machine; closed when the last goes.
+/// A node's open database. The log, its readers and the state machine share it, and it closes when the last
+/// reference is dropped.
 pub struct Store {
-    // Ends before the database goes: fields drop in this order.
+    // Fields drop in declaration order, so the flusher stops before the database closes.
     flusher: Flusher,
     base: Arc<dyn Base>,
     recent: Arc<Recent>,
     folder: PathBuf,
     saving: tokio::sync::Mutex<()>,
-    // Whatever guards the directory (its lock), and who waits for the end.
+    // The directory's lock, and the sender whose drop signals that the store is closed.
     _guard: Box<dyn Send + Sync>,
     _closed: oneshot::Sender<()>,
 }
 
-/// Why a database was not opened.
+/// Failure to open a database.
 #[derive(Debug)]
 pub enum StoreError {
-    /// What is read is not what was written.
+    /// The stored data failed an integrity check.
     Corrupt(String),
-    /// The system's words.
     Io(io::Error),
 }
 
 impl Store {
-    /// Makes an empty database in `folder`, which exists and is empty. Everything is durable on return.
+    /// Creates an empty database in `folder`, which must exist and be empty. The database is durable on
+    /// return.
     pub fn create(folder: &Path) -> Result<(), StoreError> {
         on_sled::create(folder)
     }
 
-    /// Opens the one in `folder` and checks everything in it. `guard` lives as long as it is open; the receiver ends
-    /// with it.
+    /// Opens and verifies the database in `folder`. `guard` is kept until the database closes, and the
+    /// returned receiver completes at that point.
     pub fn open(
         folder: &Path,
         disk: Arc<dyn DurableSync>,
@@ -77,29 +79,29 @@ impl Store {
         Store::over(on_sled::find(folder, disk, guard)?)
     }
 
-    /// As [`Store::open`], over any base.
+    /// Opens a store like [`Store::open`], on any backend.
     pub fn over(found: Found) -> Result<(Arc<Self>, oneshot::Receiver<()>), StoreError> {
         let Found { folder, base, mark, queue, guard } = found;
         let mark = MarkFile::open(mark)?;
         let (closed, ended) = oneshot::channel();
-        let seen = mark.get();
+        let high_water = mark.get();
         let recent = Arc::new(Recent::default());
         let flusher = Flusher::start(&folder, base.clone(), mark, recent.clone(), queue)?;
         let saving = Default::default();
         let store = Store { flusher, base, recent, folder, saving, _guard: guard, _closed: closed };
-        no_panic(|| verify::verify(&store, seen))?;
-        // What a killed process had written and not synced is read here like all else, and will be relied on without
-        // being written again: an acknowledged entry, a vote.
+        no_panic(|| verify::verify(&store, high_water))?;
+        // A killed process may have left entries or a vote that were written but not synced. This process
+        // will rely on them without rewriting them, so they must be made durable now.
         store.base.sync()?;
         Ok((Arc::new(store), ended))
     }
 
-    /// The newest vote this node gave.
+    /// Returns this node's latest vote.
     pub fn vote(&self) -> io::Result<Option<Vote>> {
         self.read_meta(VOTE)
     }
 
-    /// Remembers the vote; durable on return.
+    /// Saves the vote durably.
     pub async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
         let record = Batch::of(VOTE, record::encode(VOTE, vote)?);
         self.recent.give(*vote);
@@ -109,38 +111,35 @@ impl Store {
         self.flusher.vote(record, *vote).await
     }
 
-    /// Which rebuild of the group this directory belongs to; 0 before it belongs to any.
+    /// Returns the group's generation, or 0 if this directory belongs to no group yet.
     pub fn generation(&self) -> io::Result<u64> {
         Ok(self.read_meta(GENERATION)?.unwrap_or(0))
     }
 
-    /// Remembers the generation; durable on return.
+    /// Saves the generation durably.
     pub async fn save_generation(&self, generation: u64) -> io::Result<()> {
         let record = Batch::of(GENERATION, record::encode(GENERATION, &generation)?);
         self.flusher.all(Some(Work::Write(Tree::Meta, record))).await
     }
 
-    /// Newest log id removed from the log's beginning.
+    /// Returns the last log id that was purged from the start of the log.
     pub fn purged(&self) -> io::Result<Option<LogId>> {
         self.read_meta(PURGED)
     }
 
-    /// Remembers that the log begins after `upto`; durable on return.
+    /// Durably records that the log starts after `upto`, and removes the entries up to there.
     pub async fn save_purged(&self, upto: LogId) -> io::Result<()> {
         self.flusher.all(Some(Work::Purge(upto))).await
     }
 
-    /// The syncing thread, for those who must wait for it and for its figures.
     pub fn flusher(&self) -> &Flusher {
         &self.flusher
     }
 
-    /// Bytes the database takes on disk.
     pub fn bytes_on_disk(&self) -> io::Result<u64> {
         self.base.bytes()
     }
 
-    /// Where it lies.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
@@ -150,11 +149,13 @@ impl Store {
     }
 }
 
-/// sled panics on some damage, when it opens or when it reads; that is an answer like any other here.
+/// Runs `work` and reports a panic as corruption. sled panics on some kinds of damage, when it opens or reads
+/// a database.
 fn no_panic<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-        let said = panic.downcast_ref::<String>().map(String::as_str);
-        let said = said.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no words");
-        Err(StoreError::Corrupt(format!("the database cannot be read: {said}")))
+        let message = panic.downcast_ref::<String>().map(String::as_str);
+        let message =
+            message.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("panic without a message");
+        Err(StoreError::Corrupt(format!("the database cannot be read: {message}")))
     })
 }

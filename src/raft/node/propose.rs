@@ -1,4 +1,4 @@
-//! Proposing a command, and knowing what became of it.
+//! Proposing a command and waiting for its outcome.
 
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::impls::ProgressResponder;
@@ -9,26 +9,28 @@ use crate::core::replicated::{Command, Outcome};
 use crate::raft::error::ProposeError;
 use crate::raft::types::{COMMAND_BYTES_MAX, EncodeError, Proposal, Types};
 
-/// A command that is in the log for good and was applied here.
+/// A command that is committed and has been applied on this node.
 #[derive(Debug, Clone)]
 pub struct Committed {
-    /// Its log index.
+    /// The log index.
     pub index: u64,
-    /// Term of the leader that proposed it.
+    /// The term of the leader that proposed the command.
     pub term: u64,
-    /// What `apply` answered.
+    /// The result of `apply`.
     pub outcome: Outcome,
 }
 
 impl Raft {
-    /// Puts a command into the log and returns when it is committed and applied here. Only a leader can.
+    /// Appends a command to the log and returns when it is committed and applied on this node. Only the
+    /// leader can propose.
     ///
-    /// Cancelling it, and [`ProposeError::Unknown`], leave the command's fate open.
+    /// If the future is dropped or returns [`ProposeError::Unknown`], the command may still be committed.
     pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
         self.write(command, None).await
     }
 
-    /// As [`Raft::propose`], but only if this node still leads in `term` when it would be appended.
+    /// Proposes a command like [`Raft::propose`], but only if this node is still the leader of `term` when
+    /// the command would be appended.
     pub async fn propose_as_leader_of(&self, term: u64, command: Command) -> Result<Committed, ProposeError> {
         self.write(command, Some(term)).await
     }
@@ -38,7 +40,7 @@ impl Raft {
             EncodeError::TooLarge(bytes) => ProposeError::TooLarge { bytes, limit: COMMAND_BYTES_MAX },
             EncodeError::Failed(what) => ProposeError::Encode { what },
         })?;
-        let (responder, answer) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
+        let (responder, response) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
         let mut request = self.openraft().write(proposal).responder(responder);
         if let Some(term) = term {
             request = request.with_leader(term);
@@ -47,13 +49,13 @@ impl Raft {
         let limit = self.inner.options.profile.answer_timeout();
         let written = async {
             request.await.map_err(|fatal| unknown(fatal.to_string()))?;
-            answer.await.map_err(|_| unknown("raft has stopped".to_owned()))?.map_err(explain)
+            response.await.map_err(|_| unknown("raft has stopped".to_owned()))?.map_err(explain)
         };
         let written = tokio::time::timeout(limit, written)
             .await
-            .map_err(|_| unknown(format!("no answer within {} ms", limit.as_millis())))??;
+            .map_err(|_| unknown(format!("no result within {} ms", limit.as_millis())))??;
         let outcome =
-            written.data.0.ok_or_else(|| unknown("it was committed without an outcome".to_owned()))?;
+            written.data.0.ok_or_else(|| unknown("the entry was committed without an outcome".to_owned()))?;
         let id = written.log_id;
         Ok(Committed { index: id.index(), term: id.committed_leader_id().term, outcome })
     }
@@ -61,7 +63,7 @@ impl Raft {
 
 fn explain(error: ClientWriteError<Types>) -> ProposeError {
     match error {
-        // The library's promise: this one means "rejected before it was appended".
+        // openraft guarantees that this error means the command was rejected before it was appended.
         ClientWriteError::ForwardToLeader(forward) => refused(&forward),
         other => ProposeError::Unknown { what: other.to_string() },
     }

@@ -1,4 +1,4 @@
-//! Reading what is surely current.
+//! Linearizable reads.
 
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -11,9 +11,9 @@ use crate::raft::error::ReadError;
 use crate::raft::network;
 
 impl Raft {
-    /// Returns when this node has applied every write that was acknowledged, by any node, before this call; the value
-    /// is the log index reached. A majority confirms the leader each time: no lease and no clock is trusted. On a
-    /// follower the leader is asked.
+    /// Waits until this node has applied every write that any node acknowledged before this call, and returns
+    /// the log index reached. A majority confirms the leader on every call, so neither a lease nor a clock is
+    /// trusted. A follower gets the read index from the leader.
     pub async fn read_barrier(&self) -> Result<u64, ReadError> {
         let limit = self.inner.options.profile.answer_timeout();
         let deadline = tokio::time::Instant::now() + limit;
@@ -52,7 +52,7 @@ impl Raft {
         let channel = self.peer_channel(leader).map_err(|error| failed(error.to_string()))?;
         let mut request = Request::new(ReadIndexRequest {});
         request.set_timeout(self.inner.options.profile.answer_timeout());
-        let answer = RaftClient::new(channel).read_index(request).await;
-        answer.map(|answer| answer.into_inner().index).map_err(|status| failed(network::say(&status)))
+        let response = RaftClient::new(channel).read_index(request).await;
+        response.map(|response| response.into_inner().index).map_err(|status| failed(network::say(&status)))
     }
 }

@@ -1,4 +1,4 @@
-//! Test scenery: one real node, and a second one played by hand, call by call.
+//! Test environment: one real node, and a scripted peer whose calls the test makes one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,56 +19,56 @@ use crate::raft::options::Options;
 use crate::raft::service::Service;
 use crate::raft::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
 
-/// Every wait for a fact ends here, and fails.
+/// Timeout after which any wait in these tests fails.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Node 1, and a hand-played node 2.
+/// A real node 1 and a scripted node 2.
 pub struct Stage {
     /// Node 1.
     pub raft: Raft,
-    /// What it was opened with.
+    /// The options with which node 1 was opened.
     pub options: Options,
-    /// The listening end of its calls.
+    /// Node 1's service for peer calls.
     pub service: Arc<Service>,
     stamp: Stamp,
     _folder: tempfile::TempDir,
 }
 
 impl Stage {
-    /// Node 1, open and a member of nothing.
+    /// Opens node 1, which belongs to no group yet.
     pub async fn set(tune: impl FnOnce(&mut Options)) -> Stage {
         let folder = tempfile::tempdir().expect("tempdir");
         let mut options = Options::new(1, "test", folder.path().join("node1"));
         options.free_bytes_min = 0;
         tune(&mut options);
         let raft = Raft::open(options.clone()).await.expect("open");
-        let stamp = Stamp::new(Arc::new(two()), 1, raft.incarnation()).expect("plain");
+        let stamp = Stamp::new(Arc::new(two()), 1, raft.incarnation()).expect("ASCII names");
         let service = Arc::new(Service::new(raft.inner.shared.clone()));
         Stage { raft, options, service, stamp, _folder: folder }
     }
 
-    /// From now on calls are stamped so.
+    /// Sets the identities of caller and receiver for later calls.
     pub fn claim(&mut self, caller: Me, callee: u64, incarnation: &str) {
-        self.stamp = Stamp::new(Arc::new(caller), callee, incarnation).expect("plain");
+        self.stamp = Stamp::new(Arc::new(caller), callee, incarnation).expect("ASCII names");
     }
 
-    /// Any message, stamped as a call of node 2.
+    /// Encodes a message as a request from node 2.
     pub fn request<T: Serialize>(&self, message: &T) -> Request<Frame> {
         self.frame(rmp_serde::to_vec_named(message).expect("encode"))
     }
 
-    /// Any bytes.
+    /// Wraps raw bytes as a request from node 2.
     pub fn frame(&self, body: Vec<u8>) -> Request<Frame> {
         self.stamped(Frame { body })
     }
 
-    /// Anything at all.
+    /// Wraps any message in a request that carries node 2's identity.
     pub fn stamped<T>(&self, message: T) -> Request<T> {
         let stamped = self.stamp.clone().call(Request::new(())).expect("stamp");
         stamped.map(|()| message)
     }
 
-    /// Node 2, as leader, sends one entry and says what is committed.
+    /// Sends one entry and a commit index from node 2 as the leader.
     pub fn append(
         &self,
         vote: Vote,
@@ -81,7 +81,8 @@ impl Stage {
         async move { service.append(request).await }
     }
 
-    /// Node 2 stands for election, with the leader's blessing: otherwise node 1 waits until its lease has ended.
+    /// Requests a vote for node 2. The request is marked as a leadership transfer, because node 1 would
+    /// otherwise refuse until the leader's lease expires.
     pub fn vote(
         &self,
         vote: Vote,
@@ -93,7 +94,7 @@ impl Stage {
         async move { service.vote(request).await }
     }
 
-    /// Log entry 0 of term 1: a membership of nodes 1 and 2 with these sets of voters.
+    /// Builds log entry 0 of term 1: a membership of nodes 1 and 2 with the given sets of voters.
     pub fn first_entry(&self, voters: Vec<BTreeSet<u64>>) -> Entry {
         let mut two = NodeInfo { incarnation: "two".to_owned(), ..NodeInfo::default() };
         two.node_addr = "127.0.0.1:1".to_owned();
@@ -103,7 +104,7 @@ impl Stage {
     }
 }
 
-/// Node 2, as node 1 knows it.
+/// Returns node 2's identity as node 1 knows it.
 pub fn two() -> Me {
     Me {
         node_id: 2,
@@ -115,19 +116,19 @@ pub fn two() -> Me {
     }
 }
 
-/// A command that only a much newer program understands.
+/// Builds an entry with a command that only a much newer version could decode.
 pub fn unknown_entry(id: LogId) -> Entry {
     Entry::new(id, EntryPayload::Normal(Proposal::raw("77.7.7", b"from the future")))
 }
 
-/// Waits until `fact` holds; says `what` was waited for when it never does.
-pub async fn eventually<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
+/// Polls `condition` until it returns a value. Panics with `description` after [`DEADLINE`].
+pub async fn eventually<T>(description: &str, mut condition: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
-        if let Some(value) = fact() {
+        if let Some(value) = condition() {
             return value;
         }
-        assert!(begun.elapsed() < DEADLINE, "DEADLINE MISSED: {what}");
+        assert!(begun.elapsed() < DEADLINE, "DEADLINE MISSED: {description}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
