@@ -1,5 +1,6 @@
-//! What a store stands on: ordered trees of values, written one batch after another; a sync; and, beside them, the few
-//! bytes of the mark. The daemon's is sled and a file (`on_sled`); a simulation has a disk of its own.
+//! The storage backend's interface: ordered key-value trees written in batches, a sync, and a small separate
+//! file for the high-water mark. The daemon uses sled and a file (`sled_backend`). The simulation has its own
+//! disk.
 
 use std::io;
 use std::ops::Bound;
@@ -12,15 +13,15 @@ use super::sync::{Queue, Worker};
 /// The trees of a node's database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tree {
-    /// Index, big endian -> entry; an entry's parts right behind it.
+    /// Log entries by big-endian index. The parts of a large entry follow it directly.
     Log,
-    /// Vote, committed, purged, generation.
+    /// The vote, the commit index, the last purged log id and the generation.
     Meta,
-    /// One head and the chunks of one snapshot.
+    /// The header and the chunks of one snapshot.
     Snap,
 }
 
-/// Changes of one tree, made together or not at all.
+/// Changes to one tree that are applied atomically.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
     changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -29,57 +30,56 @@ pub struct Batch {
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// Pairs of a range, in the order of their keys; from either end.
+/// The pairs of a key range in key order, iterable from either end.
 pub type Pairs<'a> = Box<dyn DoubleEndedIterator<Item = io::Result<Pair>> + Send + 'a>;
 
-/// The database.
+/// A key-value database.
 ///
-/// What is written is read at once, and durable after the next [`Base::sync`]. A crash leaves what was durable and of the
-/// rest the first so many batches, over all trees in the order they were written, each whole.
+/// A write is visible to reads at once, and durable after the next [`Base::sync`]. A crash keeps everything
+/// durable plus a prefix of the later batches, in the order in which they were written across all trees. No
+/// batch is partly kept.
 pub trait Base: Send + Sync {
-    /// The value of a key.
     fn get(&self, tree: Tree, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
-    /// Makes the changes.
+    /// Applies a batch atomically.
     fn write(&self, tree: Tree, batch: Batch) -> io::Result<()>;
-    /// The pairs between two keys.
+    /// Returns the pairs between two keys.
     fn range(&self, tree: Tree, from: Bound<Vec<u8>>, to: Bound<Vec<u8>>) -> Pairs<'_>;
-    /// Returns when everything written is durable. After an error nothing of it is for certain.
+    /// Returns when everything written is durable. After an error, any unsynced write may be lost.
     fn sync(&self) -> io::Result<()>;
-    /// Bytes it takes on the disk.
+    /// Returns the size on disk, in bytes.
     fn bytes(&self) -> io::Result<u64>;
-    /// A promise that relied on a sync has been given: `vote`, `append`. For tests that watch.
+    /// Test hook, called when a `vote` or an `append` is reported as durable.
     fn promised(&self, _what: &'static str) {}
 }
 
-/// A few bytes with places of their own.
+/// A small fixed-size file that holds the two slots of the high-water mark.
 pub trait Slots: Send {
-    /// All of them.
+    /// Reads the whole file.
     fn read(&self) -> io::Result<Vec<u8>>;
-    /// Replaces some; durable at the latest with the next [`Slots::sync`].
-    fn write_at(&self, bytes: &[u8], place: u64) -> io::Result<()>;
+    /// Overwrites bytes at an offset. They are durable after the next [`Slots::sync`] at the latest.
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Returns when everything written is durable.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Who works off the queue of those who wait for a sync.
+/// A function that starts running a [`Worker`] and returns its job queue.
 pub type StartQueue = Box<dyn FnOnce(Worker) -> io::Result<Box<dyn Queue>> + Send>;
 
-/// A database that was found and not yet looked into.
+/// A database that has been opened but not yet verified.
 pub struct Found {
-    /// Where it lies, for errors and for people.
+    /// The database's directory, for error messages.
     pub folder: PathBuf,
-    /// The database.
     pub base: Arc<dyn Base>,
-    /// The high-water mark.
+    /// The file of the high-water mark.
     pub mark: Box<dyn Slots>,
-    /// Starts the syncing.
+    /// Starts the worker that writes and syncs.
     pub queue: StartQueue,
-    /// Whatever guards the directory; lives as long as the database is open.
+    /// The directory's lock, kept for as long as the database is open.
     pub guard: Box<dyn Send + Sync>,
 }
 
 impl Batch {
-    /// A batch of one.
+    /// Creates a batch that sets one key.
     pub fn of(key: &[u8], value: Vec<u8>) -> Self {
         Batch { changes: vec![(key.to_vec(), Some(value))] }
     }
@@ -94,17 +94,16 @@ impl Batch {
         self.changes.push((key.to_vec(), None));
     }
 
-    /// The changes, in order; `None` removes.
+    /// Returns the changes in order. A value of `None` removes the key.
     pub fn changes(self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         self.changes
     }
 }
 
 impl Tree {
-    /// All of them.
     pub const ALL: [Tree; 3] = [Tree::Log, Tree::Meta, Tree::Snap];
 
-    /// Its name in the database.
+    /// Returns the tree's name in the database.
     pub fn name(self) -> &'static str {
         match self {
             Tree::Log => "log",
@@ -114,7 +113,7 @@ impl Tree {
     }
 }
 
-/// What is shorter to say on any base.
+/// Convenience methods for any backend.
 impl dyn Base {
     /// Adds or replaces one value.
     pub(super) fn insert(&self, tree: Tree, key: &[u8], value: Vec<u8>) -> io::Result<()> {
@@ -128,13 +127,14 @@ impl dyn Base {
         self.write(tree, batch)
     }
 
-    /// Everything in a tree.
+    /// Returns all pairs of a tree.
     pub(super) fn all(&self, tree: Tree) -> Pairs<'_> {
         self.range(tree, Bound::Unbounded, Bound::Unbounded)
     }
 }
 
-/// Damage is one kind of an error, so that it survives the way through `io::Error`.
+/// Creates a corruption error. Its kind, `InvalidData`, identifies it after it has passed through
+/// `io::Result`.
 pub(super) fn damaged(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }

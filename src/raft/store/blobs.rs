@@ -1,5 +1,6 @@
-//! sled writes a page that is too large for its segments into a file of its own, which it never syncs
-//! (docs/adr/0002). No value and no row of values stored here may bring it to do so.
+//! Tests that the store never makes sled create a blob file. sled writes a page that is too large for its
+//! segments to a separate file, which it never syncs (docs/adr/0002). No value and no run of values may cause
+//! that.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,9 +29,10 @@ fn entry(index: u64, bytes: usize) -> Entry {
     Entry::new(LogId::new_term_index(1, index), payload)
 }
 
-/// Rows of entries of one size, from tiny to the largest, one by one and in batches, with cuts between.
+/// Appends runs of equally sized entries, from tiny to the maximum, singly and in batches, with a truncation
+/// in between.
 #[tokio::test]
-async fn no_log_goes_there() {
+async fn log_entries_create_no_blob_files() {
     for bytes in [100, 2_000, 3_900, 4_100, 8_000, 30_000, 60_000, 300_000, 1_000_000] {
         let folder = tempfile::tempdir().expect("tempdir");
         Store::create(folder.path()).expect("create");
@@ -51,13 +53,13 @@ async fn no_log_goes_there() {
 }
 
 #[tokio::test]
-async fn no_snapshot_goes_there() {
+async fn snapshots_create_no_blob_files() {
     let folder = tempfile::tempdir().expect("tempdir");
     Store::create(folder.path()).expect("create");
     let store = open(folder.path());
     for index in 1..5 {
         let last_log_id = Some(LogId::new_term_index(1, index));
-        // As large as a membership may make its head.
+        // Use a membership that makes the snapshot's header as large as it can get.
         let info = NodeInfo { node_addr: "x".repeat(1_000), ..NodeInfo::default() };
         let voters = vec![(1..=20).collect()];
         let nodes = (1..=20).map(|id| (id, info.clone())).collect::<BTreeMap<u64, NodeInfo>>();

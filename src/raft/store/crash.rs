@@ -1,4 +1,4 @@
-//! What is left of a store after SIGKILL at any moment, and after a flipped bit anywhere.
+//! Tests of the store after SIGKILL at a random moment, and after a random bit flip.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -18,12 +18,12 @@ use super::{Store, StoreError};
 use crate::raft::machine::{Applied, Image};
 use crate::raft::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, Vote};
 
-/// Set for the process that is going to be killed: the folder it works in.
+/// Environment variable that gives the child process its database directory.
 const VICTIM: &str = "QUORATE_TEST_CRASH_FOLDER";
 const KILLS: usize = 30;
 
 fn entry(term: u64, index: u64) -> Entry {
-    // Some are larger than one value of sled may be.
+    // Some entries are larger than the limit for one sled value.
     let times = if index.is_multiple_of(37) { 20_000 } else { 1 + (index % 40) as usize };
     let content = format!("{term}-{index}-").repeat(times);
     let payload = openraft::EntryPayload::Normal(Proposal::raw("0", content.as_bytes()));
@@ -42,17 +42,18 @@ async fn save_snapshot(store: &Arc<Store>, last: LogId) {
     store.save_snapshot(&meta, &image.encode().expect("encode")).await.expect("snapshot");
 }
 
-/// Votes, appends, truncates, snapshots and purges for ever, and says on standard output what is promised:
-/// `vote TERM`, `log TERM INDEX` (everything up to there), `cut INDEX` before entries after it are given up.
+/// Votes, appends, truncates, snapshots and purges until it is killed. It prints `vote TERM` and `log TERM
+/// INDEX` once a vote or the log up to an index is durable, and `cut INDEX` before it truncates the log after
+/// an index.
 #[tokio::test]
-#[ignore = "the child process of a_killed_process_forgets_nothing_it_promised"]
+#[ignore = "child process of durable_writes_survive_sigkill"]
 async fn victim() {
     let Some(folder) = std::env::var_os(VICTIM) else { return };
     let store = open(Path::new(&folder)).expect("open");
     let mut log = LogStore::new(store.clone()).expect("log");
     let mut out = std::io::stdout().lock();
-    let mut say = |words: String| {
-        writeln!(out, "{words}").and_then(|()| out.flush()).expect("say");
+    let mut report = |line: String| {
+        writeln!(out, "{line}").and_then(|()| out.flush()).expect("print");
     };
     let mut term = store.vote().expect("vote").map_or(0, |vote| vote.leader_id.term);
     let mut last = store.last_log_id().expect("last").map(|id| id.index());
@@ -60,19 +61,19 @@ async fn victim() {
     loop {
         term += 1;
         log.save_vote(&Vote::new(term, 1)).await.expect("vote");
-        say(format!("vote {term}"));
+        report(format!("vote {term}"));
         for _ in 0..rng.random_range(1..20) {
             let begin = last.map_or(0, |last| last + 1);
             let end = begin + rng.random_range(1..30);
             log.blocking_append((begin..end).map(|index| entry(term, index))).await.expect("append");
             last = Some(end - 1);
-            say(format!("log {term} {}", end - 1));
+            report(format!("log {term} {}", end - 1));
         }
         let end = last.expect("appended");
         if rng.random_bool(0.3) && end > 40 {
             let kept = store.entries(end - 30..=end - 10, usize::MAX).expect("entries");
             if let Some(kept) = kept.last() {
-                say(format!("cut {}", kept.log_id.index()));
+                report(format!("cut {}", kept.log_id.index()));
                 log.truncate_after(Some(kept.log_id())).await.expect("truncate");
                 last = Some(kept.log_id.index());
                 store.flusher().all(None).await.expect("cut");
@@ -94,7 +95,7 @@ async fn victim() {
     }
 }
 
-/// What the victim promised, over all its lives.
+/// The writes that the child reported as durable, across all its runs.
 #[derive(Default)]
 struct Promised {
     term: u64,
@@ -110,19 +111,19 @@ impl Promised {
             (Some("vote"), Some(term), None) => self.term = term,
             (Some("log"), Some(term), Some(index)) => (self.last, self.cut) = (Some((term, index)), None),
             (Some("cut"), Some(index), None) => self.cut = Some(index),
-            // libtest's own words.
+            // Other lines are libtest's output.
             _ => {}
         }
     }
 }
 
 #[test]
-fn a_killed_process_forgets_nothing_it_promised() {
+fn durable_writes_survive_sigkill() {
     let folder = tempfile::tempdir().expect("tempdir");
     Store::create(folder.path()).expect("create");
-    let mut promised = Promised::default();
+    let mut reported = Promised::default();
     let mut rng = StdRng::from_os_rng();
-    for life in 0..KILLS {
+    for run in 0..KILLS {
         let mut child = Command::new(std::env::current_exe().expect("exe"))
             .args(["--exact", "raft::store::crash::victim", "--ignored", "--nocapture"])
             .env(VICTIM, folder.path())
@@ -130,45 +131,49 @@ fn a_killed_process_forgets_nothing_it_promised() {
             .spawn()
             .expect("spawn");
         let mut lines = BufReader::new(child.stdout.take().expect("stdout")).lines();
-        let mut heard = 0;
-        // Killed after a random number of promises, and a random moment more.
-        let enough = rng.random_range(1..60);
+        let mut line_count = 0;
+        // Kill the child after a random number of reports and a further random delay.
+        let kill_after = rng.random_range(1..60);
         for line in lines.by_ref() {
-            promised.hear(&line.expect("line"));
-            heard += 1;
-            if heard > enough {
+            reported.hear(&line.expect("line"));
+            line_count += 1;
+            if line_count > kill_after {
                 break;
             }
         }
-        assert!(heard > enough, "life {life}: the child ended by itself");
+        assert!(line_count > kill_after, "run {run}: the child exited before it was killed");
         std::thread::sleep(Duration::from_micros(rng.random_range(0..20_000)));
         child.kill().expect("kill");
         child.wait().expect("wait");
-        // What it still managed to say was promised too; a last line may be cut short.
-        lines.map_while(Result::ok).for_each(|line| promised.hear(&line));
-        check(folder.path(), &promised, life);
+        // Reports still in the pipe count too. The last line may be incomplete.
+        lines.map_while(Result::ok).for_each(|line| reported.hear(&line));
+        check(folder.path(), &reported, run);
     }
-    assert!(promised.last.is_some_and(|(_, index)| index > 100), "hardly anything was written");
+    assert!(reported.last.is_some_and(|(_, index)| index > 100), "hardly anything was written");
 }
 
-fn check(folder: &Path, promised: &Promised, life: usize) {
-    let store = open(folder).unwrap_or_else(|error| panic!("life {life}: {error:?}"));
+fn check(folder: &Path, reported: &Promised, run: usize) {
+    let store = open(folder).unwrap_or_else(|error| panic!("run {run}: {error:?}"));
     let vote = store.vote().expect("vote").map_or(0, |vote| vote.leader_id.term);
-    assert!(vote >= promised.term, "life {life}: voted in term {}, remembers {vote}", promised.term);
-    let (term, index) = promised.last.unwrap_or_default();
-    let end = promised.cut.unwrap_or(index);
+    assert!(
+        vote >= reported.term,
+        "run {run}: voted in term {}, but the stored vote has term {vote}",
+        reported.term
+    );
+    let (term, index) = reported.last.unwrap_or_default();
+    let end = reported.cut.unwrap_or(index);
     let last = store.last_log_id().expect("last").map_or(0, |id| id.index());
-    assert!(last >= end, "life {life}: promised up to {end}, has up to {last}");
+    assert!(last >= end, "run {run}: index {end} was durable, but the log ends at {last}");
     for stored in store.entries(.., usize::MAX).expect("no holes") {
         let id = stored.log_id();
-        assert_eq!(stored, entry(id.committed_leader_id().term, id.index()), "life {life}");
-        if id.index() == index && promised.cut.is_none() {
-            assert!(id.committed_leader_id().term >= term, "life {life}: index {index}");
+        assert_eq!(stored, entry(id.committed_leader_id().term, id.index()), "run {run}");
+        if id.index() == index && reported.cut.is_none() {
+            assert!(id.committed_leader_id().term >= term, "run {run}: index {index}");
         }
     }
 }
 
-/// Everything a store promises, to compare.
+/// The durable content of a store, for comparison.
 type Content = (Option<Vote>, Vec<Entry>, Option<(SnapshotMeta, bytes::Bytes)>, u64);
 
 fn content(store: &Store) -> Content {
@@ -202,12 +207,12 @@ async fn a_flipped_bit_is_refused_or_harmless_and_never_loses_anything() {
     };
 
     let db = std::fs::read(original.join("db")).expect("db");
-    let used: Vec<usize> = (0..db.len()).filter(|at| db[*at] != 0).collect();
+    let used: Vec<usize> = (0..db.len()).filter(|offset| db[*offset] != 0).collect();
     let mut rng = StdRng::seed_from_u64(2);
-    let mut ends = BTreeMap::new();
+    let mut outcomes = BTreeMap::new();
     for round in 0..200 {
-        // The file's very end among them: there sled sees a torn write, and cuts it off.
-        let at =
+        // The first rounds flip bits at the end of the file, which sled takes for a torn write and discards.
+        let offset =
             if round < 40 { used[used.len() - 1 - round * 7] } else { used[rng.random_range(0..used.len())] };
         let copy = folder.path().join("copy");
         std::fs::create_dir(&copy).expect("mkdir");
@@ -217,18 +222,18 @@ async fn a_flipped_bit_is_refused_or_harmless_and_never_loses_anything() {
             }
         }
         let mut bytes = db.clone();
-        bytes[at] ^= 1 << rng.random_range(0..8);
+        bytes[offset] ^= 1 << rng.random_range(0..8);
         std::fs::write(copy.join("db"), &bytes).expect("write");
-        let end = match open(&copy) {
+        let outcome = match open(&copy) {
             Ok(store) => {
-                assert!(content(&store) == before, "byte {at}: opened, with other content");
+                assert!(content(&store) == before, "byte {offset}: the store opened with different content");
                 "harmless"
             }
             Err(StoreError::Corrupt(_)) => "refused",
-            Err(StoreError::Io(error)) => panic!("byte {at}: {error}"),
+            Err(StoreError::Io(error)) => panic!("byte {offset}: {error}"),
         };
-        *ends.entry(end).or_insert(0) += 1;
+        *outcomes.entry(outcome).or_insert(0) += 1;
         std::fs::remove_dir_all(&copy).expect("remove");
     }
-    assert!(ends.get("refused").is_some_and(|refused| *refused > 50), "{ends:?}");
+    assert!(outcomes.get("refused").is_some_and(|refused| *refused > 50), "{outcomes:?}");
 }

@@ -1,4 +1,4 @@
-//! The data directory: whose it is, that it is used once, and that it is what it was.
+//! The data directory: its owner, its lock and its integrity checks.
 //!
 //! ```text
 //! DIR/LOCK            held by the process that uses it
@@ -6,8 +6,8 @@
 //! DIR/raft-XXXXXXXX/  sled's database and the high-water mark
 //! ```
 //!
-//! `identity.json` is replaced as a whole, and only it makes a database valid: a crash while a directory is made
-//! (state `creating`) leaves one that was never used, and is made again.
+//! `identity.json` is replaced atomically, and a database is valid only if that file names it. A crash during
+//! creation (state `creating`) leaves a database that was never used, so it is simply created again.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -29,43 +29,41 @@ pub const FORMAT: u32 = 1;
 const IDENTITY: &str = "identity.json";
 const LOCK: &str = "LOCK";
 
-/// Whose directory it is.
+/// The content of `identity.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Format of everything in the directory.
+    /// The format of everything in the directory.
     pub format: u32,
-    /// Version of the program that wrote this file.
+    /// The Quorate version that wrote this file.
     pub version: String,
-    /// The group.
     pub group: String,
-    /// The node.
     pub node_id: u64,
-    /// Random, chosen when the directory was made (P9).
+    /// A random id, chosen when the directory was created (P9).
     pub incarnation: String,
-    /// Sub-directory of the database.
+    /// The name of the database's subdirectory.
     pub database: String,
-    /// Whether the database is whole.
+    /// Whether the database has been completely created.
     pub state: Made,
 }
 
-/// How far the making of a directory came.
+/// The progress of creating a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Made {
-    /// Not yet used by anybody: may be made anew.
+    /// The directory has never been used and may be created again.
     Creating,
     /// In use.
     Ready,
 }
 
-/// A directory held by this process.
+/// A data directory that this process has locked.
 pub struct DataDir {
     path: PathBuf,
     lock: File,
 }
 
 impl Identity {
-    /// That of a directory about to be made, with a fresh incarnation.
+    /// Returns the identity for a new directory, with a new incarnation.
     pub fn fresh(options: &Options) -> Self {
         let incarnation = uuid::Uuid::new_v4().simple().to_string();
         Identity {
@@ -81,7 +79,7 @@ impl Identity {
 }
 
 impl DataDir {
-    /// Takes the directory, which is made if it does not exist.
+    /// Locks the directory, creating it if it does not exist.
     pub fn lock(options: &Options) -> Result<Self, OpenError> {
         let path = options.data_dir.clone();
         fs::create_dir_all(&path).map_err(|source| unwritable(&path, "create the directory", source))?;
@@ -102,7 +100,7 @@ impl DataDir {
         Ok(DataDir { path, lock })
     }
 
-    /// Whose it is; `None` when nobody's yet.
+    /// Reads the identity. Returns `None` if the directory is unused.
     pub fn identity(&self) -> Result<Option<Identity>, OpenError> {
         let name = self.path.join(IDENTITY);
         let text = match fs::read(&name) {
@@ -111,16 +109,18 @@ impl DataDir {
                 self.must_be_empty()?;
                 return Ok(None);
             }
-            Err(source) => return Err(unwritable(&name, "read the identity", source)),
+            Err(source) => return Err(unwritable(&name, "read the identity file", source)),
         };
         let corrupt = |what: String| OpenError::Corrupt { path: name.clone(), what };
-        let any: serde_json::Value =
-            serde_json::from_slice(&text).map_err(|error| corrupt(format!("it is no JSON ({error})")))?;
-        let found =
-            any.get("format").and_then(serde_json::Value::as_u64).and_then(|found| u32::try_from(found).ok());
-        let found = found.ok_or_else(|| corrupt("it names no format".to_owned()))?;
+        let json: serde_json::Value = serde_json::from_slice(&text)
+            .map_err(|error| corrupt(format!("the file is not valid JSON ({error})")))?;
+        let found = json
+            .get("format")
+            .and_then(serde_json::Value::as_u64)
+            .and_then(|found| u32::try_from(found).ok());
+        let found = found.ok_or_else(|| corrupt("the file has no valid `format` field".to_owned()))?;
         if found > FORMAT {
-            let version = any.get("version").and_then(|version| version.as_str()).unwrap_or("?").to_owned();
+            let version = json.get("version").and_then(|version| version.as_str()).unwrap_or("?").to_owned();
             return Err(OpenError::NewerFormat {
                 path: self.path.clone(),
                 found,
@@ -128,11 +128,12 @@ impl DataDir {
                 version,
             });
         }
-        let identity = serde_json::from_value(any).map_err(|error| corrupt(error.to_string()))?;
+        let identity = serde_json::from_value(json).map_err(|error| corrupt(error.to_string()))?;
         Ok(Some(identity))
     }
 
-    /// Checks that it is the directory of the configured node, or of nobody.
+    /// Reads the identity and checks that it matches the configured node and group. Returns `None` if the
+    /// directory is unused.
     pub fn owned_by(&self, options: &Options) -> Result<Option<Identity>, OpenError> {
         let Some(identity) = self.identity()? else { return Ok(None) };
         let path = self.path.clone();
@@ -147,7 +148,7 @@ impl DataDir {
         Ok(Some(identity))
     }
 
-    /// Makes an empty database for `identity`, which is not valid before [`DataDir::commit`].
+    /// Creates an empty database for `identity`. It becomes valid with [`DataDir::commit`].
     pub fn make_database(&self, identity: &Identity) -> Result<PathBuf, OpenError> {
         let folder = self.path.join(&identity.database);
         if folder.exists() {
@@ -159,7 +160,7 @@ impl DataDir {
         Ok(folder)
     }
 
-    /// Writes the identity; durable on return. This is what makes the database it names the valid one.
+    /// Writes the identity durably, which makes the database that it names the valid one.
     pub fn commit(&self, identity: &Identity) -> Result<(), OpenError> {
         let name = self.path.join(IDENTITY);
         let draft = self.path.join(format!("{IDENTITY}.new"));
@@ -174,10 +175,11 @@ impl DataDir {
                 _ => Ok(()),
             }
         };
-        write().map_err(|source| unwritable(&name, "write the identity", source))
+        write().map_err(|source| unwritable(&name, "write the identity file", source))
     }
 
-    /// Opens the database that `identity` names, for a short look while the directory is held.
+    /// Opens the database that `identity` names. The caller must keep this directory locked while the store
+    /// is open.
     pub fn open_beside(
         &self,
         identity: &Identity,
@@ -203,7 +205,7 @@ impl DataDir {
             let found = entry.file_name().to_string_lossy().into_owned();
             let draft = format!("{IDENTITY}.new");
             if found.starts_with("raft-") {
-                let what = format!("{IDENTITY} is missing, but {found} is there");
+                let what = format!("{IDENTITY} is missing, but the database {found} exists");
                 return Err(OpenError::Corrupt { path: self.path.clone(), what });
             }
             if found != LOCK && found != draft && found != "lost+found" {
@@ -218,9 +220,9 @@ impl DataDir {
     }
 }
 
-/// The data directories of this machine.
+/// The real disk of this machine.
 pub struct HereDisk {
-    /// The one whose free space is meant.
+    /// The directory whose free space is reported.
     pub folder: PathBuf,
 }
 
@@ -246,7 +248,7 @@ impl Disk for HereDisk {
     }
 }
 
-/// Why the database in `folder` was not opened.
+/// Converts a failure to open the database in `folder` to an [`OpenError`].
 pub fn explain(disk: &dyn Disk, options: &Options, folder: &Path, error: StoreError) -> OpenError {
     explain_at(&options.data_dir, folder, error, disk.free_bytes().unwrap_or(0))
 }
@@ -260,17 +262,17 @@ fn explain_at(path: &Path, folder: &Path, error: StoreError, free: u64) -> OpenE
 }
 
 fn enough_room(path: &Path, needed: u64) -> Result<(), OpenError> {
-    let free = free_bytes(path).map_err(|source| unwritable(path, "ask for its free space", source))?;
+    let free = free_bytes(path).map_err(|source| unwritable(path, "determine the free space", source))?;
     if free < needed {
         return Err(OpenError::DiskFull { path: path.to_owned(), free, needed });
     }
     Ok(())
 }
 
-/// Bytes that this user may still write at `path`.
+/// Returns the free space at `path` that is available to unprivileged users.
 pub fn free_bytes(path: &Path) -> io::Result<u64> {
-    let figures = statvfs(path)?;
-    Ok(figures.f_bavail.saturating_mul(figures.f_frsize))
+    let stats = statvfs(path)?;
+    Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
 }
 
 fn full(path: &Path, free: u64) -> OpenError {

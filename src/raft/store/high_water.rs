@@ -1,8 +1,8 @@
-//! The high-water mark: what was durable at the last sync, kept outside the database.
+//! The high-water mark: the last log id and vote that were synced, stored outside the database.
 //!
-//! sled takes a damaged end of its file for a torn write and silently goes on without it. That would be amnesia: a
-//! forgotten vote or acknowledged entry. The mark is written after each sync (without a sync of its own), so that it
-//! never runs ahead of what is durable; a database that falls behind it has lost something.
+//! sled treats damage at the end of its file as a torn write and silently discards it, so the node could
+//! forget a vote or an acknowledged entry. The high-water mark is written after each sync (without a sync of
+//! its own), so it is never ahead of the durable data. A database that is behind it has lost data.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use crate::raft::types::{LogId, Vote};
 const MAGIC: u32 = 0x5152_4d31;
 const SLOT_BYTES: usize = 64;
 
-/// Bytes of the two slots.
+/// Size of the file, which has two slots.
 pub const BYTES: usize = SLOT_BYTES * 2;
 
 /// Newest log id and vote known to be durable.
@@ -25,12 +25,12 @@ pub struct HighWater {
 }
 
 impl HighWater {
-    /// The part of a log id that the mark keeps.
+    /// Returns the fields of a log id that the high-water mark stores.
     pub fn of_log(id: &LogId) -> (u64, u64) {
         (id.committed_leader_id().term, id.index())
     }
 
-    /// The part of a vote that the mark keeps.
+    /// Returns the fields of a vote that the high-water mark stores.
     pub fn of_vote(vote: &Vote) -> (u64, u64, bool) {
         (vote.leader_id.term, vote.leader_id.voted_for, vote.committed)
     }
@@ -41,10 +41,10 @@ impl HighWater {
         let flags = u64::from(self.vote.is_some()) | u64::from(committed) << 1;
         let mut slot = [0; SLOT_BYTES];
         slot[..4].copy_from_slice(&MAGIC.to_le_bytes());
-        for (place, word) in
+        for (position, word) in
             [sequence, last_term, last_next, vote_term, vote_node, flags].into_iter().enumerate()
         {
-            slot[8 + place * 8..16 + place * 8].copy_from_slice(&word.to_le_bytes());
+            slot[8 + position * 8..16 + position * 8].copy_from_slice(&word.to_le_bytes());
         }
         let sum = crc32fast::hash(&slot[..SLOT_BYTES - 4]);
         slot[SLOT_BYTES - 4..].copy_from_slice(&sum.to_le_bytes());
@@ -57,8 +57,8 @@ impl HighWater {
         if u32::from_le_bytes(*sum) != crc32fast::hash(content) || slot[..4] != MAGIC.to_le_bytes() {
             return None;
         }
-        let word = |place: usize| {
-            let bytes = slot[8 + place * 8..16 + place * 8].try_into().unwrap_or_default();
+        let word = |position: usize| {
+            let bytes = slot[8 + position * 8..16 + position * 8].try_into().unwrap_or_default();
             u64::from_le_bytes(bytes)
         };
         let last = word(2).checked_sub(1).map(|index| (word(1), index));
@@ -67,19 +67,20 @@ impl HighWater {
     }
 }
 
-/// What holds it: two slots written in turn, so that a torn write leaves the older one.
+/// The file of the high-water mark. Its two slots are written alternately, so a torn write leaves the older
+/// value intact.
 pub struct MarkFile {
     slots: Box<dyn Slots>,
     sequence: u64,
     mark: HighWater,
 }
 
-/// The slots of a database in which nothing is promised yet.
+/// Returns the file content for a database that has no vote and no entries yet.
 pub fn blank() -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     for sequence in [1, 2] {
-        let place = place(sequence);
-        bytes[place..place + SLOT_BYTES].copy_from_slice(&HighWater::default().encode(sequence as u64));
+        let offset = place(sequence);
+        bytes[offset..offset + SLOT_BYTES].copy_from_slice(&HighWater::default().encode(sequence as u64));
     }
     bytes
 }
@@ -89,21 +90,21 @@ fn place(sequence: usize) -> usize {
 }
 
 impl MarkFile {
-    /// Reads it. `InvalidData` when no slot is intact.
+    /// Reads the newest intact slot. Fails with `InvalidData` if neither slot is intact.
     pub fn open(slots: Box<dyn Slots>) -> io::Result<Self> {
         let bytes = slots.read()?;
         let newest =
             bytes.chunks(SLOT_BYTES).filter_map(HighWater::decode).max_by_key(|(sequence, _)| *sequence);
-        let (sequence, mark) = newest.ok_or_else(|| damaged("no intact slot in the mark"))?;
+        let (sequence, mark) =
+            newest.ok_or_else(|| damaged("the high-water mark file has no intact slot"))?;
         Ok(MarkFile { slots, sequence, mark })
     }
 
-    /// What it says now.
     pub fn get(&self) -> HighWater {
         self.mark
     }
 
-    /// Writes a new value; durable at the latest when the system writes it back, or by [`MarkFile::sync`].
+    /// Writes a new value. It becomes durable when the kernel writes it back, or with [`MarkFile::sync`].
     pub fn set(&mut self, mark: HighWater) -> io::Result<()> {
         self.sequence += 1;
         self.slots.write_at(&mark.encode(self.sequence), place(self.sequence as usize) as u64)?;

@@ -1,4 +1,4 @@
-//! The log: openraft's storage trait and its readers.
+//! The Raft log: the implementation of openraft's storage and reader traits.
 
 use std::fmt::Debug;
 use std::io;
@@ -13,13 +13,14 @@ use super::sync::Work;
 use super::{COMMITTED, Store, parts, record};
 use crate::raft::types::{Entry, LogId, Types, Vote};
 
-/// One message to a follower carries at most about so many bytes of entries.
+/// Approximate limit of the entries in one message to a follower, in bytes.
 const REPLICATION_BYTES: usize = 1024 * 1024;
 
-/// Entries removed in one write.
+/// Number of keys removed in one batch.
 const REMOVE_BATCH: usize = 1000;
 
-/// The writing end; openraft holds the only one. It knows by itself what it has handed to the thread that writes.
+/// The log's only writer, owned by openraft. It tracks the log ids that it has queued for the writer thread,
+/// so it never reads them back.
 pub struct LogStore {
     store: Arc<Store>,
     last: Option<LogId>,
@@ -27,14 +28,13 @@ pub struct LogStore {
     committed: Option<LogId>,
 }
 
-/// A reading end; one for each replication, and one for `apply`.
+/// A reader of the log. Each replication stream has one, and so does `apply`.
 #[derive(Clone)]
 pub struct LogReader {
     store: Arc<Store>,
 }
 
 impl LogStore {
-    /// The log of an open store.
     pub fn new(store: Arc<Store>) -> io::Result<Self> {
         let (last, purged) = (store.last_log_id()?, store.purged()?);
         let committed: Option<Option<LogId>> = store.read_meta(COMMITTED)?;
@@ -44,7 +44,7 @@ impl LogStore {
 }
 
 impl Store {
-    /// Log id of the last entry, or what was purged when none is stored.
+    /// Returns the log id of the last entry, or the last purged log id if the log is empty.
     pub fn last_log_id(&self) -> io::Result<Option<LogId>> {
         let purged = self.purged()?;
         let mut newest_first = self.base.all(Tree::Log).rev();
@@ -53,7 +53,8 @@ impl Store {
         Ok(last.map(|entry| entry.log_id()).max(purged))
     }
 
-    /// Entries of the range, in order, from the first stored one on. A hole or damage is an error.
+    /// Reads the stored entries of a range in order, and stops once they reach `bytes_max`. A gap or a
+    /// corrupt entry is an error.
     pub fn entries(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let key = |bound: Bound<&u64>| match bound {
             Bound::Included(index) => Bound::Included(index.to_be_bytes().to_vec()),
@@ -83,7 +84,7 @@ impl Store {
         Ok(entries)
     }
 
-    /// The entry stored under `key`, whose index must be the one it was stored for.
+    /// Decodes the entry stored under `key`, and checks that its index matches the key.
     pub(super) fn decode_entry(&self, key: &[u8], value: &[u8]) -> io::Result<Entry> {
         decode(key, &self.entry_content(key, value)?)
     }
@@ -104,7 +105,8 @@ impl RaftLogStorage<Types> for LogStore {
         self.store.save_vote(vote).await
     }
 
-    /// Not synced: a lost value costs the re-application of some entries, nothing else.
+    /// Saves the commit index without a sync. If it is lost, some entries are merely applied later after a
+    /// restart.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.committed = committed;
         let value = record::encode(COMMITTED, &committed)?;
@@ -121,7 +123,7 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: Send,
     {
         let mut batch = Batch::default();
-        let mut taken = Vec::new();
+        let mut appended = Vec::new();
         for entry in entries {
             let id = entry.log_id();
             if let Some(last) = self.last.filter(|last| last.index() + 1 != id.index()) {
@@ -130,10 +132,10 @@ impl RaftLogStorage<Types> for LogStore {
             let content = rmp_serde::to_vec_named(&entry).map_err(io::Error::other)?;
             parts::insert(&mut batch, id.index(), &content)?;
             self.last = Some(id);
-            taken.push((entry, content.len()));
+            appended.push((entry, content.len()));
         }
-        let cuts = self.store.recent.append(taken);
-        self.store.flusher.append(batch, self.last, cuts, callback).await;
+        let truncations = self.store.recent.append(appended);
+        self.store.flusher.append(batch, self.last, truncations, callback).await;
         Ok(())
     }
 
@@ -180,14 +182,16 @@ impl RaftLogReader<Types> for LogReader {
     }
 }
 
-/// Removes entries before `to`, from `from` on; the newest first where that is the end of the log.
+/// Removes the entries from index `from` up to but excluding `to`. Without `to`, removes the rest of the log,
+/// newest first.
 pub(super) fn remove(base: &dyn Base, from: u64, to: Option<u64>) -> io::Result<()> {
-    // Up to the next entry's key, so that the parts of the last one are among them.
+    // The range extends to the next entry's key, so that it includes the parts of the last entry.
     let end = to.map_or(Bound::Unbounded, |to| Bound::Excluded(to.to_be_bytes().to_vec()));
     let pairs = base.range(Tree::Log, Bound::Included(from.to_be_bytes().to_vec()), end);
     let mut keys = pairs.map(|pair| pair.map(|(key, _)| key)).collect::<Result<Vec<_>, _>>()?;
     if to.is_none() {
-        // From the end, but each entry before its parts: one without them would be damage.
+        // Remove the newest entry first, and each entry before its parts: an entry without its parts would be
+        // corrupt.
         keys.sort_by(|a, b| b[..8].cmp(&a[..8]).then(a.len().cmp(&b.len())));
     }
     for chunk in keys.chunks(REMOVE_BATCH) {
@@ -202,17 +206,14 @@ fn decode(key: &[u8], content: &[u8]) -> io::Result<Entry> {
     let damaged = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
     let index = parts::index_of(key)?;
     let entry: Entry = rmp_serde::from_slice(content)
-        .map_err(|error| damaged(format!("the entry of log index {index} cannot be decoded ({error})")))?;
+        .map_err(|error| damaged(format!("the entry at log index {index} cannot be decoded ({error})")))?;
     if entry.index() != index {
-        return Err(damaged(format!(
-            "the entry under log index {index} says it has index {}",
-            entry.index()
-        )));
+        return Err(damaged(format!("the entry stored at log index {index} has index {}", entry.index())));
     }
     Ok(entry)
 }
 
 fn hole(expected: u64, found: u64) -> io::Error {
-    let what = format!("a hole in the log: index {expected} was expected, {found} came");
+    let what = format!("the log has a gap: expected index {expected}, found {found}");
     io::Error::new(io::ErrorKind::InvalidData, what)
 }

@@ -1,4 +1,4 @@
-//! sled, and the thread that syncs it. The only user of sled.
+//! The sled backend and its writer thread. This is the only module that uses sled.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -14,13 +14,13 @@ use super::base::{Base, Batch, Found, Pairs, Slots, Tree, damaged};
 use super::sync::{DurableSync, Job, Queue, Worker};
 use super::{StoreError, high_water, no_panic};
 
-/// Bytes of pages that sled may keep in memory.
+/// Size of sled's page cache.
 const CACHE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// How long sled's lock may outlive its holder.
+/// How long to retry while sled's file lock is still held after its owner has closed the database.
 const LOCK_LINGERS: Duration = Duration::from_secs(2);
 
-/// Name of the mark's file.
+/// File name of the high-water mark.
 const MARK: &str = "mark";
 
 /// An open database.
@@ -30,12 +30,13 @@ struct OnSled {
     snap: sled::Tree,
     db: sled::Db,
     folder: PathBuf,
-    /// sled's file, once more: sled hands its buffers to the kernel but does not flush the disk's cache.
+    /// A second handle to sled's file, for syncing it: sled passes its buffers to the kernel but does not
+    /// flush the disk's cache.
     file: File,
     disk: Arc<dyn DurableSync>,
 }
 
-/// Makes an empty database in `folder`, which exists and is empty. Everything is durable on return.
+/// Creates an empty database in `folder`, which must exist and be empty. The database is durable on return.
 pub fn create(folder: &Path) -> Result<(), StoreError> {
     let mark = OpenOptions::new().write(true).create_new(true).open(folder.join(MARK))?;
     mark.write_all_at(&high_water::blank(), 0)?;
@@ -52,7 +53,7 @@ pub fn create(folder: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Opens what [`create`] made. `guard` lives as long as the database is open.
+/// Opens a database made by [`create`]. `guard` is kept for as long as the database is open.
 pub fn find(
     folder: &Path,
     disk: Arc<dyn DurableSync>,
@@ -102,7 +103,7 @@ impl Base for OnSled {
 
     fn write(&self, tree: Tree, batch: Batch) -> io::Result<()> {
         let mut changes = batch.changes();
-        // A single value needs no batch, and no recovery of one.
+        // A single change is atomic anyway, so avoid the overhead of a sled batch.
         if let [(key, value)] = &mut changes[..] {
             return match value.take() {
                 Some(value) => self.tree(tree).insert(key, value),
@@ -150,8 +151,8 @@ impl Slots for File {
         Ok(bytes)
     }
 
-    fn write_at(&self, bytes: &[u8], place: u64) -> io::Result<()> {
-        self.write_all_at(bytes, place)
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(bytes, offset)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -159,8 +160,9 @@ impl Slots for File {
     }
 }
 
-/// One thread that takes all that wait and works them off together: the busier the log, the more writers share a sync.
-/// Dropping it completes what waits and joins the thread. How many may wait is bounded by whoever makes the jobs.
+/// The writer thread. It takes all queued jobs and processes them together, so the busier the log is, the
+/// more writers share one sync. Dropping it completes the queued jobs and joins the thread. The `Flusher`
+/// limits the length of the queue.
 struct Thread {
     queue: Mutex<Option<Sender<Job>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -194,7 +196,7 @@ impl Drop for Thread {
     fn drop(&mut self) {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            // A panicked thread has nothing more to tell.
+            // If the thread panicked, the panic has already been reported.
             let _ = thread.join();
         }
     }
@@ -205,7 +207,7 @@ fn open_sled(folder: &Path) -> Result<sled::Db, StoreError> {
         .path(folder)
         .segment_size(512 * 1024)
         .cache_capacity(CACHE_BYTES)
-        // Only drives sled's own housekeeping: what must be durable is synced by the flusher.
+        // This only drives sled's housekeeping. The flusher syncs whatever must be durable.
         .flush_every_ms(Some(1000));
     let began = Instant::now();
     loop {
@@ -218,8 +220,9 @@ fn open_sled(folder: &Path) -> Result<sled::Db, StoreError> {
     }
 }
 
-/// Another node in this directory was refused before, by the directory's own lock. sled's is also held for a moment by a
-/// child process that was forked while it was open and has not begun its own program yet.
+/// Returns whether sled failed to lock its file, which sled reports only in the error's text. The directory's
+/// own lock has already excluded other nodes, but a child process that was forked while the database was open
+/// holds sled's lock until it calls exec.
 fn is_locked(error: &io::Error) -> bool {
     error.to_string().contains("could not acquire lock")
 }

@@ -1,8 +1,9 @@
-//! An entry that is too large for one value: a head where the entry would stand, and its parts right behind.
+//! Storage of an entry that is too large for one value: a header under the entry's key, followed by its
+//! parts.
 //!
-//! The key of an entry is its index (8 bytes); those of its parts have 4 bytes more. So they lie between their head and
-//! the next entry, and one batch writes all of them. A part without a head that counts it was left by an interrupted
-//! removal: it means nothing, and is removed when the database is opened.
+//! An entry's key is its index (8 bytes), and the keys of its parts have 4 more bytes. The parts therefore
+//! sort between their header and the next entry, and one batch writes them all. A part that no header refers
+//! to was left by an interrupted removal. It is ignored, and removed when the database is opened.
 
 use std::io;
 
@@ -11,12 +12,11 @@ use serde::{Deserialize, Serialize};
 use super::base::{Batch, Tree, damaged};
 use super::{Store, record};
 
-/// Bytes of one part, and of the largest entry that is stored whole.
+/// Size of one part, and of the largest entry that is stored as a single value.
 const PART_BYTES: usize = record::CONTENT_BYTES_MAX;
-/// First byte of a head's content. MessagePack never begins with it, so that it is no entry.
+/// First byte of a header. MessagePack never uses this byte, so a header cannot be mistaken for an entry.
 const HEAD: u8 = 0xc1;
 
-/// What a head says.
 #[derive(Serialize, Deserialize)]
 struct Head {
     parts: u32,
@@ -24,7 +24,7 @@ struct Head {
     crc: u32,
 }
 
-/// Adds what stands for the entry `content` at `index` to a batch.
+/// Adds the encoded entry `content` at `index` to a batch, split into parts if necessary.
 pub fn insert(batch: &mut Batch, index: u64, content: &[u8]) -> io::Result<()> {
     let key = index.to_be_bytes();
     if content.len() <= PART_BYTES {
@@ -37,57 +37,61 @@ pub fn insert(batch: &mut Batch, index: u64, content: &[u8]) -> io::Result<()> {
         batch.insert(&key, record::seal(&key, part)?);
         parts += 1;
     }
-    let head = Head { parts, bytes: content.len() as u64, crc: crc32fast::hash(content) };
-    let mut said = vec![HEAD];
-    said.extend(rmp_serde::to_vec_named(&head).map_err(io::Error::other)?);
-    batch.insert(&key, record::seal(&key, &said)?);
+    let header = Head { parts, bytes: content.len() as u64, crc: crc32fast::hash(content) };
+    let mut encoded = vec![HEAD];
+    encoded.extend(rmp_serde::to_vec_named(&header).map_err(io::Error::other)?);
+    batch.insert(&key, record::seal(&key, &encoded)?);
     Ok(())
 }
 
-/// Whether this is the key of an entry, and not that of a part.
+/// Returns whether `key` is the key of an entry rather than of a part.
 pub fn is_entry(key: &[u8]) -> bool {
     key.len() == size_of::<u64>()
 }
 
-/// The index that an entry or a part belongs to.
+/// Returns the log index of an entry's or a part's key.
 pub fn index_of(key: &[u8]) -> io::Result<u64> {
-    let index =
-        key.first_chunk().ok_or_else(|| damaged(format!("a key of {} bytes in the log", key.len())))?;
+    let index = key
+        .first_chunk()
+        .ok_or_else(|| damaged(format!("the log contains an invalid key of {} bytes", key.len())))?;
     Ok(u64::from_be_bytes(*index))
 }
 
 impl Store {
-    /// The content of the entry under `key`, put together from its parts where it has some.
+    /// Returns the encoded entry under `key`, reassembled from its parts if it has any.
     pub(super) fn entry_content(&self, key: &[u8], value: &[u8]) -> io::Result<Vec<u8>> {
         let content = record::unseal(key, value)?;
-        let Some(head) = head_of(key, content)? else { return Ok(content.to_vec()) };
+        let Some(header) = head_of(key, content)? else { return Ok(content.to_vec()) };
         let index = index_of(key)?;
         let mut whole = Vec::new();
-        for place in 0..head.parts {
-            let key = part_key(index, place);
+        for number in 0..header.parts {
+            let key = part_key(index, number);
             let part = self.base.get(Tree::Log, &key)?;
             let part =
-                part.ok_or_else(|| damaged(format!("part {place} of log index {index} is missing")))?;
+                part.ok_or_else(|| damaged(format!("part {number} of log index {index} is missing")))?;
             whole.extend_from_slice(record::unseal(&key, &part)?);
         }
-        if whole.len() as u64 != head.bytes || crc32fast::hash(&whole) != head.crc {
-            return Err(damaged(format!("the parts of log index {index} do not belong together")));
+        if whole.len() as u64 != header.bytes || crc32fast::hash(&whole) != header.crc {
+            return Err(damaged(format!(
+                "the parts of log index {index} do not match their length or checksum"
+            )));
         }
         Ok(whole)
     }
 
-    /// Removes parts that no head counts.
+    /// Removes parts that no header refers to.
     pub(super) fn drop_stray_parts(&self) -> io::Result<()> {
         let mut counted = None;
         for pair in self.base.all(Tree::Log) {
             let (key, value) = pair?;
             let index = index_of(&key)?;
             if is_entry(&key) {
-                counted = head_of(&key, record::unseal(&key, &value)?)?.map(|head| (index, head.parts));
+                counted = head_of(&key, record::unseal(&key, &value)?)?.map(|header| (index, header.parts));
                 continue;
             }
-            let ours = |(of, parts): (u64, u32)| of == index && *key < part_key(index, parts)[..];
-            if !counted.is_some_and(ours) {
+            let belongs_to =
+                |(entry_index, parts): (u64, u32)| entry_index == index && *key < part_key(index, parts)[..];
+            if !counted.is_some_and(belongs_to) {
                 self.base.remove(Tree::Log, &key)?;
             }
         }
@@ -96,16 +100,17 @@ impl Store {
 }
 
 fn head_of(key: &[u8], content: &[u8]) -> io::Result<Option<Head>> {
-    let Some((&HEAD, said)) = content.split_first() else { return Ok(None) };
-    let head = rmp_serde::from_slice(said);
-    head.map(Some)
-        .map_err(|error| damaged(format!("the head of log key {key:02x?} cannot be decoded ({error})")))
+    let Some((&HEAD, encoded)) = content.split_first() else { return Ok(None) };
+    let header = rmp_serde::from_slice(encoded);
+    header
+        .map(Some)
+        .map_err(|error| damaged(format!("the header at log key {key:02x?} cannot be decoded ({error})")))
 }
 
-fn part_key(index: u64, place: u32) -> [u8; 12] {
+fn part_key(index: u64, number: u32) -> [u8; 12] {
     let mut key = [0; 12];
     key[..8].copy_from_slice(&index.to_be_bytes());
-    key[8..].copy_from_slice(&place.to_be_bytes());
+    key[8..].copy_from_slice(&number.to_be_bytes());
     key
 }
 
@@ -147,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn entries_of_any_size_are_read_cut_and_purged() {
+    async fn entries_of_any_size_are_read_truncated_and_purged() {
         let folder = tempfile::tempdir().expect("tempdir");
         let (store, mut log) = filled(folder.path()).await;
         for (bytes, index) in SIZES.iter().zip(0..) {
@@ -164,14 +169,14 @@ mod tests {
         let keys = store.base.all(Tree::Log).map(|pair| pair.expect("pair").0);
         let parts = keys.filter(|key| !is_entry(key)).count();
         // The entry is a little larger than its command.
-        assert_eq!(parts, 200_100_usize.div_ceil(PART_BYTES), "only those of index 3 are left");
+        assert_eq!(parts, 200_100_usize.div_ceil(PART_BYTES), "only the parts of index 3 are left");
     }
 
     #[tokio::test]
     async fn stray_parts_are_removed_and_missing_ones_are_damage() {
         let folder = tempfile::tempdir().expect("tempdir");
         let (store, mut log) = filled(folder.path()).await;
-        // As an interrupted cut leaves it: the heads went first.
+        // Simulate an interrupted truncation, which removes the header before the parts.
         log.truncate_after(Some(LogId::new_term_index(1, 3))).await.expect("truncate");
         store.flusher().all(None).await.expect("flush");
         let part = part_key(4, 0);

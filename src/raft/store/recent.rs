@@ -1,7 +1,7 @@
-//! The newest part of the log, in memory, and the vote: what is asked for many times a second waits for no disk.
+//! An in-memory cache of the newest log entries and the vote, so that frequent reads never wait for the disk.
 //!
-//! An entry is read from here until it is in the database, and for as long as there is room. Whatever is older is read from
-//! the database, by a thread that may wait.
+//! An entry stays cached until it is in the database, and after that for as long as there is room. Older
+//! entries are read from the database on a blocking thread.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,60 +13,61 @@ use super::Store;
 use crate::raft::runtime;
 use crate::raft::types::{Entry, LogId, Vote};
 
-/// Bytes of entries that are kept though they are in the database.
+/// Size limit of the cache. Entries that are not in the database yet are kept even above it.
 const KEPT_BYTES: usize = if cfg!(test) { 100 * 1024 } else { 16 * 1024 * 1024 };
 
-/// See above.
 #[derive(Default)]
 pub struct Recent {
     inner: Mutex<Inner>,
-    /// Held for writing while entries are removed from the database, for reading while some are read there: a reading is of
-    /// one state of the log.
+    /// Locked for writing while entries are removed from the database, and for reading while they are read
+    /// from it, so that a read sees a consistent log.
     pub in_database: RwLock<()>,
 }
 
 #[derive(Default)]
 struct Inner {
-    /// Index of the first entry held here, or of the next one.
+    /// Index of the first cached entry, or of the next entry if the cache is empty.
     first: u64,
     held: VecDeque<(Entry, usize)>,
     bytes: usize,
-    /// All before it are in the database.
+    /// All entries before this index are in the database.
     written: u64,
-    /// All before it were purged.
+    /// All entries before this index were purged.
     begins: u64,
-    /// How often the end of the log was cut off.
+    /// Number of times that the log has been truncated.
     cuts: u64,
     vote: Option<Vote>,
 }
 
-/// Where a range of the log lies.
+/// The result of looking up a range of the log in the cache.
 enum Place {
-    /// The end of the log was cut off since the reading began.
+    /// The log was truncated since the read began.
     Cut,
-    /// Here: as much of it as there is.
+    /// The cached entries of the range.
     Here(Vec<Entry>),
-    /// From the first index to the second one it is in the database; the rest is not asked for yet.
+    /// The range from the first index up to the second must be read from the database before the rest is
+    /// looked up.
     Database(u64, u64),
 }
 
 impl Recent {
-    /// Of a log whose next entry has the index `next`.
+    /// Resets the cache for a log whose next entry will have index `next`.
     pub fn begin(&self, next: u64, vote: Option<Vote>) {
         *self.lock() = Inner { first: next, written: next, vote, ..Inner::default() };
     }
 
-    /// The newest vote, durable or about to be.
+    /// Returns the latest vote, which may not be durable yet.
     pub fn vote(&self) -> Option<Vote> {
         self.lock().vote
     }
 
-    /// Takes the vote that is about to be written.
+    /// Caches a vote that is about to be written.
     pub fn give(&self, vote: Vote) {
         self.lock().vote = Some(vote);
     }
 
-    /// Takes entries of so many bytes each, which follow those that are there; returns what [`Recent::written`] wants to hear.
+    /// Caches entries, given with their encoded sizes, at the end of the log. Returns the truncation count to
+    /// pass to [`Recent::written`].
     pub fn append(&self, entries: Vec<(Entry, usize)>) -> u64 {
         let mut inner = self.lock();
         for (entry, bytes) in entries {
@@ -79,16 +80,17 @@ impl Recent {
         inner.cuts
     }
 
-    /// All before `next` are in the database, as they were when the log had been cut so many times.
-    pub fn written(&self, next: u64, cuts: u64) {
+    /// Records that all entries before `next` are in the database. Does nothing if the log has been truncated
+    /// since they were appended.
+    pub fn written(&self, next: u64, truncations: u64) {
         let mut inner = self.lock();
-        if cuts == inner.cuts {
+        if truncations == inner.cuts {
             inner.written = inner.written.max(next);
             inner.make_room();
         }
     }
 
-    /// The log ends before `from`.
+    /// Removes the entries from index `from` on.
     pub fn cut(&self, from: u64) {
         let mut inner = self.lock();
         while inner.held.back().is_some_and(|(entry, _)| entry.index() >= from) {
@@ -99,7 +101,7 @@ impl Recent {
         inner.cuts += 1;
     }
 
-    /// The log begins at `next`.
+    /// Removes the entries before index `next`.
     pub fn purge(&self, next: u64) {
         let mut inner = self.lock();
         while inner.held.front().is_some_and(|(entry, _)| entry.index() < next) {
@@ -109,10 +111,10 @@ impl Recent {
         inner.begins = inner.begins.max(next);
     }
 
-    fn place(&self, cuts: u64, from: u64, to: u64, bytes_max: usize) -> Place {
+    fn place(&self, truncations: u64, from: u64, to: u64, bytes_max: usize) -> Place {
         let inner = self.lock();
         let from = from.max(inner.begins);
-        if cuts != inner.cuts {
+        if truncations != inner.cuts {
             return Place::Cut;
         }
         if from < to && from < inner.first {
@@ -149,48 +151,48 @@ impl Inner {
 }
 
 impl Store {
-    /// Entries from index `from` on and before `to`, from the first one that is there: of one state of the log. Stops early
-    /// behind some `bytes_max`.
+    /// Reads the existing entries from index `from` up to but excluding `to`, all from one consistent state
+    /// of the log. May stop early after about `bytes_max` bytes.
     pub async fn read(self: &Arc<Self>, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        'anew: loop {
-            let cuts = self.recent.lock().cuts;
-            let (mut read, mut at): (Vec<Entry>, u64) = (Vec::new(), from);
+        'retry: loop {
+            let truncations = self.recent.lock().cuts;
+            let (mut read, mut next): (Vec<Entry>, u64) = (Vec::new(), from);
             loop {
-                let (begin, end) = match self.recent.place(cuts, at, to, bytes_max) {
-                    Place::Cut => continue 'anew,
+                let (begin, end) = match self.recent.place(truncations, next, to, bytes_max) {
+                    Place::Cut => continue 'retry,
                     Place::Here(rest) => {
                         if follows(&read, &rest) {
                             read.extend(rest);
                             return Ok(read);
                         }
-                        continue 'anew;
+                        continue 'retry;
                     }
                     Place::Database(begin, end) => (begin, end),
                 };
                 let store = self.clone();
                 let older = runtime::long(move || {
-                    let _whole = store.recent.in_database.read().unwrap_or_else(PoisonError::into_inner);
+                    let _no_removal = store.recent.in_database.read().unwrap_or_else(PoisonError::into_inner);
                     store.entries(begin..end, bytes_max)
                 });
                 let older = older.await??;
                 if !follows(&read, &older) {
-                    // Some were purged in between.
-                    continue 'anew;
+                    // Entries were purged between the two reads.
+                    continue 'retry;
                 }
                 let has_enough = older.last().is_some_and(|last| last.index() + 1 < end);
                 read.extend(older);
                 if has_enough {
-                    match self.recent.lock().cuts == cuts {
+                    match self.recent.lock().cuts == truncations {
                         true => return Ok(read),
-                        false => continue 'anew,
+                        false => continue 'retry,
                     }
                 }
-                at = end;
+                next = end;
             }
         }
     }
 
-    /// Log id of a stored entry.
+    /// Returns the log id of the stored entry at `index`.
     pub async fn log_id(self: &Arc<Self>, index: u64) -> Option<LogId> {
         self.read(index, index + 1, usize::MAX).await.ok()?.first().map(RaftEntry::log_id)
     }
@@ -210,7 +212,8 @@ mod tests {
     use crate::raft::store::sync::Fdatasync;
     use crate::raft::types::Proposal;
 
-    /// What is kept of the log when it is cut; some of that, and of what follows, is read from the database.
+    /// Number of entries that survive each truncation. The entries are large, so some are read from the
+    /// database.
     const KEPT: u64 = 10;
     const END: u64 = 40;
 
@@ -223,9 +226,10 @@ mod tests {
         entry.log_id().committed_leader_id().term
     }
 
-    /// A replication of an earlier term reads while the end of the log is replaced, again and again.
+    /// Reads the log, as a replication stream of an earlier term would, while its tail is repeatedly
+    /// replaced.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_reading_is_of_one_state_of_the_log() {
+    async fn reads_are_consistent_during_truncation() {
         let folder = tempfile::tempdir().expect("tempdir");
         Store::create(folder.path()).expect("create");
         let store = Store::open(folder.path(), Arc::new(Fdatasync), Box::new(())).expect("open").0;
@@ -235,14 +239,17 @@ mod tests {
         let reading = tokio::spawn(async move {
             let (mut newest, mut whole) = (0, 0);
             while newest < 30 {
-                let read = reader.read(0, u64::MAX, usize::MAX).await.expect("no damage, no hole");
+                let read = reader.read(0, u64::MAX, usize::MAX).await.expect("no corruption and no gap");
                 for (found, index) in read.iter().zip(0..) {
                     assert!(*found == entry(term(found), index), "index {index} is what was written");
                 }
                 let (kept, rest) = read.split_at(KEPT as usize);
                 assert!(kept.iter().all(|entry| term(entry) == 1));
                 newest = rest.first().map_or(newest, term);
-                assert!(rest.iter().all(|entry| term(entry) == newest), "entries of two states");
+                assert!(
+                    rest.iter().all(|entry| term(entry) == newest),
+                    "one read mixed entries from two states of the log"
+                );
                 whole += usize::from(read.len() as u64 == END);
             }
             whole
@@ -251,6 +258,6 @@ mod tests {
             log.truncate_after(Some(LogId::new_term_index(1, KEPT - 1))).await.expect("cut");
             log.blocking_append((KEPT..END).map(|index| entry(term, index))).await.expect("append");
         }
-        assert!(reading.await.expect("all readings were right") > 0);
+        assert!(reading.await.expect("all reads were consistent") > 0);
     }
 }
