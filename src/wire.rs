@@ -1,5 +1,6 @@
-//! Connections as every port and every client of Quorate needs them: dialled within a bound, and with certificates that are
-//! read anew when their files change. It knows nothing of what is spoken over them.
+//! Network utilities shared by Quorate's listeners and clients: connecting with timeouts, TLS with
+//! certificates that are reloaded when their files change, outgoing HTTP requests, and the encoding of
+//! metrics.
 
 pub mod accept;
 pub mod certificates;

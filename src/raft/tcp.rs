@@ -1,4 +1,4 @@
-//! Ways to other nodes over TCP, with HTTP/2 and, where there are certificates, TLS.
+//! Connections to other nodes over TCP, with HTTP/2 and optional TLS.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use super::ports::{Line, Net};
 use super::tls::Tls;
 use crate::wire::dial::{self, Bounds};
 
-/// How long a peer's name may take to be resolved: the calls that wait for it end before.
+/// Timeout for resolving a peer's host name. Calls that wait for the connection time out sooner.
 const NAME_WITHIN: Duration = Duration::from_secs(10);
 
-/// How this node dials.
+/// The real network.
 pub struct Tcp {
     group: String,
     profile: Profile,
@@ -21,7 +21,6 @@ pub struct Tcp {
 }
 
 impl Tcp {
-    /// Those of a node of `group`.
     pub fn ways(group: &str, profile: Profile, tls: Option<Tls>) -> Arc<dyn Net> {
         Arc::new(Tcp { group: group.to_owned(), profile, tls })
     }
@@ -42,12 +41,12 @@ impl Net for Tcp {
         let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| error.to_string())?
             .tcp_nodelay(true)
-            // A peer that vanished without a word is noticed within two of these, whatever is in flight.
+            // A peer that disappears silently is detected within two intervals, whatever calls are in flight.
             .http2_keep_alive_interval(self.keep_alive())
             .keep_alive_timeout(self.keep_alive())
             .keep_alive_while_idle(true);
         if endpoint.uri().port().is_none() {
-            return Err("HOST:PORT is needed".to_owned());
+            return Err("the address must have the form HOST:PORT".to_owned());
         }
         if let Some(tls) = &self.tls {
             let tls = tls.client(node_id, &self.group).timeout(bounds.handshake);

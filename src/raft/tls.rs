@@ -1,7 +1,8 @@
-//! Certificates of the node port: each end proves that it is the node it says, of this group.
+//! Mutual TLS on the node port: each end proves its node id and group.
 //!
-//! A node's certificate names it as `node-ID.GROUP.quorate`. The dialling end checks that name in the server's
-//! certificate, as TLS does with any name; the listening end checks it in the client's for the id the call claims.
+//! A node's certificate has the DNS name `node-ID.GROUP.quorate`. The client checks that name in the server's
+//! certificate, as TLS normally does. The server checks the client's certificate against the node id that
+//! each call claims.
 
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -32,29 +33,30 @@ struct Now {
     expires: SystemTime,
 }
 
-/// The name that node `node_id` of `group` must have in its certificate.
+/// Returns the DNS name that the certificate of node `node_id` of `group` must have.
 pub fn name_of(node_id: u64, group: &str) -> String {
     format!("node-{node_id}.{group}.quorate")
 }
 
 impl Tls {
-    /// Reads the files, and checks now what a peer would check later: the certificate is this node's, comes from the
-    /// authority, is valid today for both ends of a connection, and has this key.
+    /// Reads the files and makes the checks that a peer would make later: the certificate names this node,
+    /// was issued by the CA, is currently valid as both server and client, and matches the key.
     pub fn read(options: &Options, files: &NodeTls) -> Result<Self, OpenError> {
         let name = name_of(options.node_id, &options.group);
-        let (now, listener) = look(files, &name)?;
-        let (files, now, shown) = (files.clone(), Arc::new(RwLock::new(now)), Current::new(listener));
-        Ok(Tls { files, name, now, shown })
+        let (loaded, listener) = look(files, &name)?;
+        let (files, loaded, current) = (files.clone(), Arc::new(RwLock::new(loaded)), Current::new(listener));
+        Ok(Tls { files, name, now: loaded, shown: current })
     }
 
-    /// Reads the files again, and takes what is new there if it is as right as the old was; whether it was new.
+    /// Reloads the files and returns whether they changed. If the new files fail a check, the old
+    /// certificates stay in use.
     pub fn renew(&self) -> Result<bool, OpenError> {
         let pems = pems(&self.files)?;
         if self.now().pems == pems {
             return Ok(false);
         }
-        let (now, listener) = look(&self.files, &self.name)?;
-        *self.now.write().unwrap_or_else(PoisonError::into_inner) = now;
+        let (loaded, listener) = look(&self.files, &self.name)?;
+        *self.now.write().unwrap_or_else(PoisonError::into_inner) = loaded;
         self.shown.replace(listener);
         Ok(true)
     }
@@ -63,21 +65,22 @@ impl Tls {
         self.now.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// When the first certificate of this node's chain ends.
+    /// Returns the earliest expiry in this node's certificate chain.
     pub fn expires(&self) -> SystemTime {
         self.now().expires
     }
 
-    /// For dialling `node_id`.
+    /// Returns the configuration for connecting to `node_id`.
     pub fn client(&self, node_id: u64, group: &str) -> ClientTlsConfig {
-        let now = self.now();
+        let loaded = self.now();
         ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(&now.ca))
-            .identity(Identity::from_pem(&now.pems.cert, &now.pems.key))
+            .ca_certificate(Certificate::from_pem(&loaded.ca))
+            .identity(Identity::from_pem(&loaded.pems.cert, &loaded.pems.key))
             .domain_name(name_of(node_id, group))
     }
 
-    /// For the listener of the node port: a client without a certificate of this CA gets no connection.
+    /// Returns the configuration for the node port's listener, which requires a client certificate from the
+    /// CA.
     pub fn server(&self) -> Current {
         self.shown.clone()
     }
@@ -95,53 +98,61 @@ fn look(files: &NodeTls, name: &str) -> Result<(Now, Arc<ServerConfig>), OpenErr
     let pems = pems(files)?;
     let ca = pems.ca.clone().unwrap_or_default();
     let expires = check(files, &ca, &pems.cert, name)?;
-    let listener = pems
-        .listener()
-        .map_err(|error| wrong(&files.key, &format!("does not go with {}: {error}", files.cert.display())))?;
+    let listener = pems.listener().map_err(|error| {
+        wrong(&files.key, &format!("cannot be used with {}: {error}", files.cert.display()))
+    })?;
     Ok((Now { ca, pems, expires }, listener))
 }
 
-/// Whether the certificate (its chain was checked by the handshake) is that of `node_id` of `group`.
+/// Returns whether a certificate names node `node_id` of `group`. The handshake has already verified its
+/// chain.
 pub fn certifies(certificate: &CertificateDer<'_>, node_id: u64, group: &str) -> bool {
     EndEntityCert::try_from(certificate)
         .is_ok_and(|certificate| is_named(&certificate, &name_of(node_id, group)))
 }
 
-/// Exact names only: a wildcard certificate would be every node at once.
+/// Returns whether the certificate has exactly this name. A wildcard does not match, because it would be
+/// valid for every node.
 fn is_named(certificate: &EndEntityCert<'_>, name: &str) -> bool {
     certificate.valid_dns_names().any(|valid| valid.eq_ignore_ascii_case(name))
 }
 
-/// The end of its validity, if everything about it is right.
+/// Verifies this node's certificate and returns the earliest expiry in its chain.
 fn check(files: &NodeTls, ca: &[u8], cert: &[u8], name: &str) -> Result<SystemTime, OpenError> {
     let authorities = chain_of(&files.ca, ca)?;
     let anchors: Result<Vec<TrustAnchor<'_>>, _> = authorities.iter().map(anchor_from_trusted_cert).collect();
     let anchors =
-        anchors.map_err(|error| wrong(&files.ca, &format!("is no certificate authority: {error}")))?;
+        anchors.map_err(|error| wrong(&files.ca, &format!("is not a valid CA certificate: {error}")))?;
     let chain = chain_of(&files.cert, cert)?;
-    let (leaf, rest) = chain.split_first().ok_or_else(|| wrong(&files.cert, "holds no certificate"))?;
+    let (leaf, intermediates) =
+        chain.split_first().ok_or_else(|| wrong(&files.cert, "contains no certificate"))?;
     let leaf = EndEntityCert::try_from(leaf)
         .map_err(|error| wrong(&files.cert, &format!("cannot be read: {error}")))?;
     if !is_named(&leaf, name) {
         let names: Vec<&str> = leaf.valid_dns_names().collect();
         return Err(wrong(
             &files.cert,
-            &format!("is for {}, this node needs one for {name}", names.join(", ")),
+            &format!("was issued for {}, but this node needs a certificate for {name}", names.join(", ")),
         ));
     }
     let verify = |usage: KeyUsage, time: UnixTime| {
-        leaf.verify_for_usage(ALL_VERIFICATION_ALGS, &anchors, rest, time, usage, None, None).map(drop)
+        leaf.verify_for_usage(ALL_VERIFICATION_ALGS, &anchors, intermediates, time, usage, None, None)
+            .map(drop)
     };
-    for (usage, end) in [(KeyUsage::server_auth(), "server"), (KeyUsage::client_auth(), "client")] {
+    for (usage, role) in [(KeyUsage::server_auth(), "server"), (KeyUsage::client_auth(), "client")] {
         verify(usage, UnixTime::now()).map_err(|error| {
             wrong(
                 &files.cert,
-                &format!("is not accepted as a {end} by {}: {}", files.ca.display(), say(&error)),
+                &format!(
+                    "is not valid as a {role} certificate under the CA {}: {}",
+                    files.ca.display(),
+                    say(&error)
+                ),
             )
         })?;
     }
-    let ends = certificates::first_end(&chain);
-    ends.ok_or_else(|| wrong(&files.cert, "has a certificate that does not say when it ends"))
+    let expiry = certificates::first_end(&chain);
+    expiry.ok_or_else(|| wrong(&files.cert, "contains a certificate whose expiry date cannot be read"))
 }
 
 fn say(error: &webpki::Error) -> String {
@@ -151,11 +162,11 @@ fn say(error: &webpki::Error) -> String {
             format!("it expired {} days ago; renew it", days(not_after, time))
         }
         webpki::Error::CertNotValidYet { time, not_before } => {
-            format!("it becomes valid in {} days; is the clock right?", days(time, not_before))
+            format!("it becomes valid in {} days; check this machine's clock", days(time, not_before))
         }
-        // The second: an authority of the same name, with another key.
+        // The second error means that the issuer has the CA's name but a different key.
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
-            "another authority issued it".to_owned()
+            "it was issued by a different CA".to_owned()
         }
         other => other.to_string(),
     }
@@ -163,8 +174,8 @@ fn say(error: &webpki::Error) -> String {
 
 fn chain_of(file: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, OpenError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|error| wrong(file, &format!("is not PEM: {error}")))?;
-    if found.is_empty() { Err(wrong(file, "holds no certificate")) } else { Ok(found) }
+    let found = found.map_err(|error| wrong(file, &format!("is not a valid PEM file: {error}")))?;
+    if found.is_empty() { Err(wrong(file, "contains no certificate")) } else { Ok(found) }
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, OpenError> {

@@ -1,7 +1,8 @@
-//! The types openraft is instantiated with, and how a command travels in the log.
+//! The type parameters of openraft, and the encoding of commands in the log.
 //!
-//! A command is carried as encoded bytes together with the version of the program that proposed it: a node can
-//! so store and forward entries it does not understand, and stops only when it would have to apply one.
+//! A command is stored as encoded bytes together with the Quorate version that proposed it. A node can
+//! therefore store and forward an entry that it cannot decode, and stops only when it would have to apply
+//! one.
 
 use std::fmt;
 
@@ -15,7 +16,7 @@ mod declared {
     use crate::raft::runtime::Runtime;
 
     openraft::declare_raft_types!(
-        /// Standard Raft: one leader a term (`leader_id_std`), so that a term alone names a leader.
+        /// Standard Raft with one leader per term (`leader_id_std`), so a term identifies its leader.
         pub Types:
             D = Proposal,
             R = Reply,
@@ -34,28 +35,30 @@ pub type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 pub type Snapshot = openraft::alias::SnapshotOf<Types, Bytes>;
 
-/// Largest encoded command, in bytes: the adoption of some 3,000 servers. What does not fit into one value of sled is
-/// stored in parts (`store::parts`); one message to a follower has room for several such commands.
+/// Largest encoded command, in bytes: enough to adopt about 3,000 servers at once. An entry that does not fit
+/// into one sled value is stored in parts (`store::parts`). One message to a follower has room for several
+/// such commands.
 pub const COMMAND_BYTES_MAX: usize = 1024 * 1024;
 
-/// What the membership says about a node. It is part of the log: changing it is a membership change.
+/// A node's entry in the membership. It is stored in the log, so changing it is a membership change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// `HOST:PORT` (`[V6]:PORT`) that other nodes dial; the name is resolved anew on each dial.
+    /// The `HOST:PORT` or `[IPV6]:PORT` to which other nodes connect. The host is resolved on every attempt.
     pub node_addr: String,
-    /// `HOST:PORT` that clients dial.
+    /// The `HOST:PORT` to which clients connect.
     pub client_addr: String,
-    /// Random name of the node's data directory. Another one under the same id is refused (P9).
+    /// The random id of the node's data directory. A different incarnation with the same node id is rejected
+    /// (P9).
     pub incarnation: String,
-    /// Where the node stands, if it was told.
+    /// The node's datacenter, if configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datacenter: Option<String>,
 }
 
-/// One command as the log carries it.
+/// A command as it is stored in the log.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Version of the program that proposed it: the one that surely understands it.
+    /// The Quorate version that proposed the command, and can therefore decode it.
     #[serde(rename = "v")]
     version: String,
     /// The command as MessagePack with named fields.
@@ -64,7 +67,7 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// Encodes `command`; the error is its size in bytes when that is over [`COMMAND_BYTES_MAX`].
+    /// Encodes `command`. Fails if it is larger than [`COMMAND_BYTES_MAX`].
     pub fn encode(command: &Command) -> Result<Self, EncodeError> {
         let bytes =
             rmp_serde::to_vec_named(command).map_err(|error| EncodeError::Failed(error.to_string()))?;
@@ -74,49 +77,50 @@ impl Proposal {
         Ok(Proposal { version: env!("CARGO_PKG_VERSION").to_owned(), command: Bytes::from(bytes) })
     }
 
-    /// The command; the error says which version understands it.
+    /// Decodes the command. The error names the version that is needed.
     pub fn decode(&self) -> Result<Command, String> {
         rmp_serde::from_slice(&self.command).map_err(|error| {
-            let by = version(&self.version);
+            let proposer = version(&self.version);
             format!(
-                "a command proposed by quorate {by} is not understood by quorate {} ({error}); run {by} or newer here",
+                "quorate {} cannot decode a command proposed by quorate {proposer} ({error}); run {proposer} or \
+                 newer on this node",
                 env!("CARGO_PKG_VERSION"),
             )
         })
     }
 
-    /// Whether this very version proposed it, and so must understand it.
+    /// Returns whether this same Quorate version proposed the command, in which case it must be decodable.
     pub fn is_of_this_version(&self) -> bool {
         self.version == env!("CARGO_PKG_VERSION")
     }
 
-    /// Size of the encoded command in bytes.
+    /// Returns the size of the encoded command in bytes.
     pub fn len(&self) -> usize {
         self.command.len()
     }
 
-    /// A proposal of arbitrary bytes, for tests of what a newer version might have written.
+    /// Creates a proposal from arbitrary bytes, to test what a newer version might write.
     #[cfg(test)]
     pub fn raw(version: &str, command: &[u8]) -> Self {
         Proposal { version: version.to_owned(), command: Bytes::copy_from_slice(command) }
     }
 }
 
-/// A program's version as somebody else wrote it, made fit to be shown.
+/// Sanitizes a version string from another node for display.
 pub fn version(text: &str) -> String {
     text.chars().filter(char::is_ascii_graphic).take(40).collect()
 }
 
-/// Why a command could not be encoded.
+/// Failure to encode a command.
 #[derive(Debug)]
 pub enum EncodeError {
-    /// Its size in bytes, over the limit.
+    /// The encoded size in bytes, which is over the limit.
     TooLarge(usize),
-    /// The encoder's words.
+    /// The encoder's error.
     Failed(String),
 }
 
-// Never the content: logs and errors of the library print proposals.
+// Never print the content, because openraft includes proposals in its logs and errors.
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "command of {} bytes by {}", self.command.len(), version(&self.version))
@@ -129,7 +133,7 @@ impl fmt::Debug for Proposal {
     }
 }
 
-/// What `apply` answered; `None` for entries that carry no command. Never leaves the node.
+/// The result of `apply`; `None` for entries without a command. It is never sent to another node.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Reply(#[serde(skip)] pub Option<Outcome>);
 

@@ -1,5 +1,5 @@
-//! The listening end of TLS: each connection is greeted with the certificates of that moment, and none waits for another's
-//! handshake.
+//! The server side of TLS. Each connection gets the certificates that are current when it arrives, and
+//! handshakes run concurrently.
 
 use std::{
     io,
@@ -19,22 +19,20 @@ use tokio_rustls::{TlsAcceptor, rustls::ServerConfig, server::TlsStream};
 
 use super::{Files, Pems};
 
-/// How often files are looked at for something new.
+/// Interval between checks of the certificate files for changes.
 pub const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// How long a handshake may take.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// The certificates that a port shows now.
+/// A listener's TLS configuration, which can be replaced while the listener runs.
 #[derive(Clone)]
 pub struct Current(Arc<Mutex<Arc<ServerConfig>>>);
 
 impl Current {
-    /// Shows these.
     pub fn new(config: Arc<ServerConfig>) -> Self {
         Self(Arc::new(Mutex::new(config)))
     }
 
-    /// Shows these from the next connection on.
+    /// Replaces the configuration for new connections.
     pub fn replace(&self, config: Arc<ServerConfig>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = config;
     }
@@ -44,35 +42,36 @@ impl Current {
     }
 }
 
-/// Keeps `shown` as the files are, which held `pems`. What cannot be used is said once, and the old goes on; so it does
-/// while one of the files is new and another not yet.
-pub async fn follow(files: Files, mut pems: Pems, shown: Current, port: &'static str) {
-    let mut told = None;
+/// Reloads `current` whenever the files change. `pems` is their initial content. If the new files cannot be
+/// used, for example because only one has been replaced so far, the error is logged once and the old
+/// certificates stay in use.
+pub async fn follow(files: Files, mut pems: Pems, current: Current, port: &'static str) {
+    let mut last_error = None;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let asked = files.clone();
-        let Ok(read) = tokio::task::spawn_blocking(move || asked.read()).await else { return };
+        let paths = files.clone();
+        let Ok(read) = tokio::task::spawn_blocking(move || paths.read()).await else { return };
         if read.as_ref().is_ok_and(|read| *read == pems) {
-            told = None;
+            last_error = None;
             continue;
         }
         let usable = read.map_err(|error| error.to_string()).and_then(|read| Ok((read.listener()?, read)));
         match usable {
             Ok((config, read)) => {
-                shown.replace(config);
-                (pems, told) = (read, None);
-                tracing::info!("{port} has new certificates");
+                current.replace(config);
+                (pems, last_error) = (read, None);
+                tracing::info!("reloaded the certificates of {port}");
             }
-            Err(why) if told.as_ref() == Some(&why) => {}
+            Err(why) if last_error.as_ref() == Some(&why) => {}
             Err(why) => {
-                tracing::warn!(why, "the new certificates of {port} cannot be used; the old ones go on");
-                told = Some(why);
+                tracing::warn!(why, "the new certificates of {port} cannot be used; keeping the old ones");
+                last_error = Some(why);
             }
         }
     }
 }
 
-/// Accepted connections, each behind its handshake.
+/// A stream of accepted connections that have completed their TLS handshake.
 pub struct Secured<S, C> {
     incoming: Option<S>,
     certificates: Current,
@@ -80,7 +79,6 @@ pub struct Secured<S, C> {
 }
 
 impl<S, C: 'static> Secured<S, C> {
-    /// Over these.
     pub fn new(incoming: S, certificates: Current) -> Self {
         Self { incoming: Some(incoming), certificates, greeted: JoinSet::new() }
     }
@@ -113,10 +111,10 @@ where
         loop {
             match ready!(self.greeted.poll_join_next(context)) {
                 Some(Ok(Ok(connection))) => return Poll::Ready(Some(Ok(connection))),
-                Some(Ok(Err(error))) => tracing::debug!(%error, "a handshake failed"),
-                Some(Err(error)) => tracing::debug!(%error, "a handshake ended"),
+                Some(Ok(Err(error))) => tracing::debug!(%error, "TLS handshake failed"),
+                Some(Err(error)) => tracing::debug!(%error, "TLS handshake task panicked or was cancelled"),
                 None if self.incoming.is_none() => return Poll::Ready(None),
-                // The next connection wakes.
+                // `incoming` wakes this task when the next connection arrives.
                 None => return Poll::Pending,
             }
         }

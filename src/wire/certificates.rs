@@ -1,4 +1,5 @@
-//! The certificates of a port: read together, compared with what was read before, made into what a listener needs.
+//! A listener's certificate files: reading them, ordering the chain, finding its expiry, and building the TLS
+//! configuration.
 
 use std::{
     io,
@@ -17,33 +18,30 @@ use tokio_rustls::rustls::{
 
 use super::pem;
 
-/// How HTTP/2 is named in a handshake.
+/// The ALPN name of HTTP/2.
 const HTTP2: &[u8] = b"h2";
 
-/// Where a port's certificates lie.
+/// The paths of a listener's PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Files {
-    /// Authorities that callers' certificates must come from; `None`: callers need none.
+    /// The CAs that must have issued client certificates; `None` if clients need no certificate.
     pub ca: Option<PathBuf>,
-    /// The port's own certificate, and those between it and its authority.
+    /// The listener's certificate and its intermediates.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
 }
 
-/// What is in them.
+/// The contents of a listener's PEM files.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pems {
-    /// Authorities.
     pub ca: Option<Vec<u8>>,
-    /// Certificate.
     pub cert: Vec<u8>,
-    /// Key.
     pub key: Vec<u8>,
 }
 
 impl Files {
-    /// Reads all of them; the error names the file.
+    /// Reads all the files. An error names the file.
     pub fn read(&self) -> io::Result<Pems> {
         let read = |file: &Path| {
             pem::read(file).map_err(|error| {
@@ -56,42 +54,43 @@ impl Files {
 }
 
 impl Pems {
-    /// What a listener with these certificates needs.
+    /// Builds the listener's TLS configuration.
     pub fn listener(&self) -> Result<Arc<ServerConfig>, String> {
         let provider = Arc::new(ring::default_provider());
-        let plain = |error: &dyn std::fmt::Display| error.to_string();
+        let message = |error: &dyn std::fmt::Display| error.to_string();
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
-            .map_err(|error| plain(&error))?;
+            .map_err(|error| message(&error))?;
         let builder = match &self.ca {
             None => builder.with_no_client_auth(),
             Some(ca) => {
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(chain(ca)?);
                 let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build();
-                let verifier: Arc<dyn ClientCertVerifier> = verifier.map_err(|error| plain(&error))?;
+                let verifier: Arc<dyn ClientCertVerifier> = verifier.map_err(|error| message(&error))?;
                 builder.with_client_cert_verifier(verifier)
             }
         };
-        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| plain(&error))?;
-        let mut config = builder.with_single_cert(chain(&self.cert)?, key).map_err(|error| plain(&error))?;
+        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| message(&error))?;
+        let mut config =
+            builder.with_single_cert(chain(&self.cert)?, key).map_err(|error| message(&error))?;
         config.alpn_protocols.push(HTTP2.to_vec());
         Ok(Arc::new(config))
     }
 
-    /// When the first certificate of the chain ends.
+    /// Returns the earliest expiry in the certificate chain.
     pub fn end(&self) -> Option<SystemTime> {
         first_end(&chain(&self.cert).ok()?)
     }
 }
 
-/// The certificates of a PEM text, each followed by its issuer's, however they were saved.
+/// Parses the certificates of a PEM text, and orders them so that each is followed by its issuer.
 pub fn chain(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let saved: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    saved.map(in_order).map_err(|error| format!("no PEM: {error}"))
+    saved.map(in_order).map_err(|error| format!("not a valid PEM file: {error}"))
 }
 
-/// A PEM text with its certificates in that order, for those who take the first one for its owner's.
+/// Rewrites a PEM text in the order of [`chain`], for libraries that expect the leaf certificate first.
 pub fn ordered(pem: Vec<u8>) -> Vec<u8> {
     let Ok(saved) = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() else { return pem };
     let sorted = in_order(saved.clone());
@@ -109,9 +108,9 @@ fn in_order(saved: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>>
     let names: Option<Vec<(&[u8], &[u8])>> = saved.iter().map(|certificate| names(certificate)).collect();
     let Some(names) = names else { return saved };
     let issues_none = |n: &usize| (0..names.len()).all(|other| other == *n || names[other].0 != names[*n].1);
-    let mut firsts = (0..names.len()).filter(issues_none);
-    // Authorities that have nothing to do with each other have no order.
-    let (Some(mut next), None) = (firsts.next(), firsts.next()) else { return saved };
+    let mut leaves = (0..names.len()).filter(issues_none);
+    // Without exactly one leaf (a bundle of unrelated CAs, for example), there is no chain to order.
+    let (Some(mut next), None) = (leaves.next(), leaves.next()) else { return saved };
     let mut order = vec![next];
     while let Some(issuer) = (0..names.len()).find(|n| !order.contains(n) && names[*n].1 == names[next].0) {
         order.push(issuer);
@@ -130,7 +129,7 @@ fn names(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((issuer, subject.1))
 }
 
-/// When the first of them ends: from then on nobody trusts the chain.
+/// Returns the earliest expiry of the certificates, after which the chain is no longer trusted.
 pub fn first_end(chain: &[CertificateDer<'_>]) -> Option<SystemTime> {
     chain.iter().filter_map(|certificate| end(certificate)).min()
 }
@@ -218,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_ends_with_the_first_of_its_certificates() {
+    fn chain_expires_with_its_earliest_certificate() {
         let days = |end: SystemTime| end.duration_since(UNIX_EPOCH).expect("later").as_secs() / 86_400;
         let ends = [(2033, 5, 18, 23_148), (2028, 2, 29, 21_243), (2028, 3, 1, 21_244), (2050, 1, 1, 29_220)];
         for (year, month, day, expected) in ends {

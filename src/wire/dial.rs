@@ -1,6 +1,6 @@
-//! Channels whose dials end: the look-up of the name, the connection and the TLS handshake each have a bound. The
-//! transport's own connector bounds the connection alone, and a peer whose kernel accepts while its process hangs is then
-//! waited for until this process ends.
+//! Connecting with separate timeouts for the DNS lookup, the TCP connection and the TLS handshake. tonic's
+//! own connector limits only the TCP connection, so it would wait forever for a peer whose kernel accepts
+//! while its process hangs.
 
 use std::{
     io,
@@ -19,39 +19,39 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-/// The port that is meant where none is named: the one of the scheme.
+/// Default ports, for a URL without one.
 const HTTPS: u16 = 443;
 const HTTP: u16 = 80;
-/// Addresses of a name that are tried.
+/// Maximum number of a host's addresses that are tried.
 const ADDRESSES_MAX: u32 = 4;
 
-/// How long the parts of a dial may take.
+/// Timeouts of the phases of connecting.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
-    /// The name. A resolver whose first server is down needs five seconds.
+    /// The DNS lookup. A resolver whose first name server is down needs five seconds.
     pub name: Duration,
-    /// The connection to one of its addresses.
+    /// The TCP connection to one address.
     pub connection: Duration,
     /// The TLS handshake.
     pub handshake: Duration,
 }
 
 impl Bounds {
-    /// Each of them within `bound`.
-    pub fn each(bound: Duration) -> Self {
-        Self { name: bound, connection: bound, handshake: bound }
+    /// Uses the same timeout for each phase.
+    pub fn each(timeout: Duration) -> Self {
+        Self { name: timeout, connection: timeout, handshake: timeout }
     }
 }
 
-/// A channel to that endpoint, opened on first use and anew when it breaks.
-pub fn lazily(endpoint: &Endpoint, bounds: Bounds) -> Channel {
-    // The transport wraps all of a custom connector's dial, TLS included, in this time-out. It has no words for it: the
-    // parts, which have, end before.
-    let whole = bounds.name + bounds.connection * ADDRESSES_MAX + bounds.handshake;
-    endpoint.clone().connect_timeout(whole).connect_with_connector_lazy(Dialler(bounds))
+/// Returns a channel to `endpoint` that connects on first use and reconnects when it breaks.
+pub fn lazily(endpoint: &Endpoint, timeouts: Bounds) -> Channel {
+    // tonic applies this timeout to the whole of a custom connector's work, including TLS. Its error has no
+    // useful message, so it is set to the sum of the phases, whose own timeouts expire first.
+    let total = timeouts.name + timeouts.connection * ADDRESSES_MAX + timeouts.handshake;
+    endpoint.clone().connect_timeout(total).connect_with_connector_lazy(Dialler(timeouts))
 }
 
-/// Resolves a name and connects.
+/// A connector that resolves a host name and opens a TCP connection.
 #[derive(Clone)]
 struct Dialler(Bounds);
 
@@ -65,29 +65,30 @@ impl Service<Uri> for Dialler {
     }
 
     fn call(&mut self, to: Uri) -> Self::Future {
-        let bounds = self.0;
-        async move { connect(&to, bounds).await.map(TokioIo::new) }.boxed()
+        let timeouts = self.0;
+        async move { connect(&to, timeouts).await.map(TokioIo::new) }.boxed()
     }
 }
 
 /// Connects to the host and port of a URL.
-pub async fn connect(to: &Uri, bounds: Bounds) -> io::Result<TcpStream> {
+pub async fn connect(to: &Uri, timeouts: Bounds) -> io::Result<TcpStream> {
     let host = to.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = to.port_u16().unwrap_or(if to.scheme_str() == Some("https") { HTTPS } else { HTTP });
-    let late = |what: String| io::Error::new(io::ErrorKind::TimedOut, what);
-    let found = timeout(bounds.name, lookup_host((host, port))).await;
-    let found = found.map_err(|_| late(format!("the name {host} was not resolved in time")))?;
-    let found = found.map_err(|error| io::Error::new(error.kind(), format!("the name {host}: {error}")))?;
-    let mut last = io::Error::new(io::ErrorKind::NotFound, format!("the name {host} has no address"));
+    let timed_out = |what: String| io::Error::new(io::ErrorKind::TimedOut, what);
+    let found = timeout(timeouts.name, lookup_host((host, port))).await;
+    let found = found.map_err(|_| timed_out(format!("the DNS lookup of {host} timed out")))?;
+    let found =
+        found.map_err(|error| io::Error::new(error.kind(), format!("cannot resolve {host}: {error}")))?;
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, format!("{host} resolves to no address"));
     for address in found.take(ADDRESSES_MAX as usize) {
-        match timeout(bounds.connection, TcpStream::connect(address)).await {
+        match timeout(timeouts.connection, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => {
                 stream.set_nodelay(true)?;
                 return Ok(stream);
             }
-            Ok(Err(error)) => last = error,
-            Err(_) => last = late(format!("{address} does not answer")),
+            Ok(Err(error)) => last_error = error,
+            Err(_) => last_error = timed_out(format!("connecting to {address} timed out")),
         }
     }
-    Err(last)
+    Err(last_error)
 }

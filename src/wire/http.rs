@@ -26,42 +26,38 @@ use super::{
     pem,
 };
 
-/// Bytes of an answer that are read, where nobody needs more.
+/// Default limit of a response body, in bytes.
 pub const ANSWER_MAX: usize = 1 << 20;
 /// The timeout of the name lookup, the connection and the TLS handshake together. The caller limits the whole request.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Characters of an answer that says no which are told.
+/// Number of characters of an error response that are quoted in a message.
 const LINE_MAX: usize = 200;
 const REDIRECTS_MAX: usize = 5;
 
-/// What is asked.
+/// An outgoing HTTP request.
 #[derive(Debug, Clone)]
 pub struct Ask {
-    /// Verb.
     pub method: Method,
     /// `http://...` or `https://...`.
     pub url: String,
-    /// Names and values.
+    /// Header names and values.
     pub headers: Vec<(String, String)>,
-    /// What is sent.
     pub body: Vec<u8>,
     /// The trusted CAs. The default is the system's CAs and those that browsers trust.
     pub ca: Option<PathBuf>,
-    /// Bytes of the answer that are read at most.
+    /// The size limit of the response body, in bytes.
     pub most: usize,
 }
 
-/// What was answered.
+/// The status and the body of an HTTP response.
 #[derive(Debug, Clone)]
 pub struct Answer {
-    /// Its status.
     pub status: StatusCode,
-    /// Its body.
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// Its body, if it says yes.
+    /// Returns the body if the status is 2xx, and otherwise an error message.
     pub fn taken(self) -> Result<Vec<u8>, String> {
         match self.status.is_success() {
             true => Ok(self.body),
@@ -69,7 +65,7 @@ impl Answer {
         }
     }
 
-    /// A no, in a sentence.
+    /// Returns the status and the start of the body on one line.
     pub fn no(&self) -> String {
         self.describe(&Secrets::default())
     }
@@ -84,11 +80,11 @@ impl Answer {
 }
 
 /// Sends one request on a connection of its own.
-pub async fn ask(ask: Ask) -> Result<Answer, String> {
-    Ok(HttpClient::direct(None).send(ask).await?.answer)
+pub async fn ask(request: Ask) -> Result<Answer, String> {
+    Ok(HttpClient::direct(None).send(request).await?.answer)
 }
 
-/// An answer and the time that the server asks the client to wait before a retry.
+/// A response and the time that the server asks the client to wait before a retry.
 #[derive(Debug, Clone)]
 pub struct Response {
     /// The status and the body.
@@ -133,19 +129,23 @@ impl HttpClient {
 
     /// Sends a request. A user name and password in the URL become basic authentication, and a later header replaces an
     /// earlier one of the same name.
-    pub async fn send(&self, ask: Ask) -> Result<Response, String> {
-        let url = Url::parse(&ask.url).map_err(|error| format!("its address is no URL: {error}"))?;
-        let host = url.host_str().ok_or("its address has no host")?;
+    pub async fn send(&self, request: Ask) -> Result<Response, String> {
+        let url = Url::parse(&request.url).map_err(|error| format!("the URL is invalid: {error}"))?;
+        let host = url.host_str().ok_or("the URL has no host")?;
         let host = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
         let failed = |error: reqwest::Error| format!("{host}: {}", root_cause(&error.without_url()));
-        let request = self.client(ask.ca).await?.request(ask.method, url).headers(header_map(&ask.headers)?);
-        let mut response = request.body(ask.body).send().await.map_err(failed)?;
+        let builder = self
+            .client(request.ca)
+            .await?
+            .request(request.method, url)
+            .headers(header_map(&request.headers)?);
+        let mut response = builder.body(request.body).send().await.map_err(failed)?;
         let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
         let retry_after = retry_after.and_then(|value| parse_retry_after(value, SystemTime::now()));
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
-            if body.len() + chunk.len() > ask.most {
-                return Err(format!("{host}: the response is longer than {} bytes", ask.most));
+            if body.len() + chunk.len() > request.most {
+                return Err(format!("{host}: the response is longer than {} bytes", request.most));
             }
             body.extend_from_slice(&chunk);
         }
@@ -154,10 +154,10 @@ impl HttpClient {
 
     async fn client(&self, ca: Option<PathBuf>) -> Result<Client, String> {
         let mut built = self.built.lock().await;
-        let (known, certificate, is_external) = (built.clone(), self.certificate.clone(), self.is_external);
+        let (cached, certificate, is_external) = (built.clone(), self.certificate.clone(), self.is_external);
         let refresh = move || -> Result<(TlsMaterial, Client), String> {
             let material = TlsMaterial::read(ca.as_deref(), certificate.as_ref())?;
-            match known.filter(|(before, _)| *before == material) {
+            match cached.filter(|(before, _)| *before == material) {
                 Some(unchanged) => Ok(unchanged),
                 None => build_client(&material, is_external).map(|client| (material, client)),
             }
@@ -182,7 +182,7 @@ impl TlsMaterial {
     fn config(&self) -> Result<ClientConfig, String> {
         let mut roots = RootCertStore::empty();
         let trusted = match &self.ca {
-            Some(ca) => chain(ca).map_err(|why| format!("the CA file: {why}"))?,
+            Some(ca) => chain(ca).map_err(|reason| format!("the CA file: {reason}"))?,
             None => {
                 // The built-in CAs serve hosts that have no certificate bundle, such as minimal containers.
                 roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
@@ -191,14 +191,14 @@ impl TlsMaterial {
         };
         roots.add_parsable_certificates(trusted);
         if roots.is_empty() {
-            return Err("the CA file holds no certificate".into());
+            return Err("the CA file contains no certificate".into());
         }
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let builder = builder.with_root_certificates(roots);
         let Some((cert, key)) = &self.cert_and_key else { return Ok(builder.with_no_client_auth()) };
-        let cert = chain(cert).map_err(|why| format!("the client certificate: {why}"))?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "the key file holds no private key")?;
+        let cert = chain(cert).map_err(|reason| format!("the client certificate: {reason}"))?;
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "the key file contains no private key")?;
         builder.with_client_auth_cert(cert, key).map_err(|error| format!("the client certificate: {error}"))
     }
 }

@@ -1,17 +1,18 @@
-//! How one value stands in sled: a checksum over key and content, then the content.
+//! The format of a value in sled: a checksum of key and content, followed by the content.
 //!
-//! The checksum covers the key too, so that a value found under another key is noticed.
+//! The checksum includes the key, so a value that turns up under the wrong key is detected.
 
 use std::io;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Largest value, in bytes, that is handed to sled. A page of it holds some 16 to 20 values, whatever their size, and a
-/// page of more than 128 KiB (a quarter of the segments used here) goes to a file of its own that is never synced.
+/// Largest value, in bytes, that is passed to sled. A sled page holds about 16 to 20 values whatever their
+/// size, and a page above 128 KiB (a quarter of the segment size used here) is written to a separate file
+/// that is never synced.
 pub const VALUE_BYTES_MAX: usize = 4 * 1024;
 
-/// Largest value of which a tree holds only a few: what is known by name, as the vote and the head of a snapshot.
+/// Size limit for the few values with fixed keys, such as the vote and the snapshot header.
 const NAMED_BYTES_MAX: usize = 24 * 1024;
 
 /// Largest content that fits into one value.
@@ -19,7 +20,7 @@ pub const CONTENT_BYTES_MAX: usize = VALUE_BYTES_MAX - CHECKSUM_BYTES;
 
 const CHECKSUM_BYTES: usize = 4;
 
-/// Checksum and bytes, ready to be stored under `key`.
+/// Prefixes `content` with its checksum, for storage under `key`.
 pub fn seal(key: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
     seal_up_to(VALUE_BYTES_MAX, key, content)
 }
@@ -27,7 +28,7 @@ pub fn seal(key: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
 fn seal_up_to(limit: usize, key: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
     let size = CHECKSUM_BYTES + content.len();
     if size > limit {
-        let what = format!("a value of {size} bytes, {limit} are allowed");
+        let what = format!("a value has {size} bytes; the limit is {limit}");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
     }
     let mut value = Vec::with_capacity(size);
@@ -36,23 +37,23 @@ fn seal_up_to(limit: usize, key: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
     Ok(value)
 }
 
-/// The content of a stored value, if its checksum fits.
+/// Verifies a stored value's checksum and returns its content.
 pub fn unseal<'a>(key: &[u8], value: &'a [u8]) -> io::Result<&'a [u8]> {
     let Some((sum, content)) = value.split_first_chunk::<CHECKSUM_BYTES>() else {
         return Err(damaged(key, "is too short"));
     };
     if u32::from_le_bytes(*sum) != checksum(key, content) {
-        return Err(damaged(key, "does not fit its checksum"));
+        return Err(damaged(key, "does not match its checksum"));
     }
     Ok(content)
 }
 
-/// Encodes a value known by name as MessagePack with named fields, then seals.
+/// Encodes a value for a fixed key as MessagePack with named fields, and adds the checksum.
 pub fn encode<T: Serialize>(key: &[u8], value: &T) -> io::Result<Vec<u8>> {
     seal_up_to(NAMED_BYTES_MAX, key, &rmp_serde::to_vec_named(value).map_err(io::Error::other)?)
 }
 
-/// Unseals, then decodes.
+/// Verifies a stored value's checksum and decodes it.
 pub fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> io::Result<T> {
     let content = unseal(key, value)?;
     rmp_serde::from_slice(content).map_err(|error| damaged(key, &format!("cannot be decoded ({error})")))
@@ -69,7 +70,7 @@ fn damaged(key: &[u8], what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the value of key {} {what}", name(key)))
 }
 
-/// Keys as people read them: words as they are, numbers as numbers.
+/// Formats a key for an error message, as a name, a log index or hexadecimal bytes.
 fn name(key: &[u8]) -> String {
     if key.iter().all(|byte| byte.is_ascii_lowercase()) {
         return String::from_utf8_lossy(key).into_owned();

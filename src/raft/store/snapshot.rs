@@ -1,7 +1,8 @@
-//! One snapshot, kept in chunks: `h` is the head, `c` + number + place are the chunks.
+//! Storage of the snapshot in chunks. Key `h` holds the header. A chunk's key is `c`, the snapshot's number
+//! and the chunk's index.
 //!
-//! A new snapshot's chunks are durable before the head names them, and the head is durable before the old chunks go:
-//! at each moment there is one whole snapshot, or none was ever made.
+//! A new snapshot's chunks are durable before the header refers to them, and the header is durable before the
+//! old chunks are removed. Once a snapshot has been saved, a complete one therefore exists at all times.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +17,6 @@ use crate::raft::runtime;
 use crate::raft::types::SnapshotMeta;
 
 const HEAD: &[u8] = b"h";
-/// Bytes of one chunk.
 const CHUNK_BYTES: usize = record::CONTENT_BYTES_MAX;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,8 +29,8 @@ struct Head {
 }
 
 impl Store {
-    /// Makes it the snapshot of this node; durable on return. One that is not newer than what is there is not kept:
-    /// building one and receiving one may overlap.
+    /// Durably replaces this node's snapshot. Does nothing if the stored one is at least as new, which can
+    /// happen because building and receiving a snapshot may overlap.
     pub async fn save_snapshot(self: &Arc<Self>, meta: &SnapshotMeta, data: &Bytes) -> io::Result<()> {
         let _one_at_a_time = self.saving.lock().await;
         let (store, meta, content) = (self.clone(), meta.clone(), data.clone());
@@ -44,7 +44,7 @@ impl Store {
         runtime::long(move || store.drop_chunks_except(head.number)).await?
     }
 
-    /// The head that will name them; none where what is there is as new.
+    /// Writes the chunks and returns their header, or `None` if the stored snapshot is at least as new.
     fn write_chunks(&self, meta: SnapshotMeta, data: &Bytes) -> io::Result<Option<Head>> {
         let old = self.head()?;
         if old.as_ref().is_some_and(|old| old.meta.last_log_id >= meta.last_log_id) {
@@ -61,19 +61,19 @@ impl Store {
         Ok(Some(Head { number, meta, chunks, bytes: data.len() as u64, crc }))
     }
 
-    /// The snapshot, if one was made.
+    /// Reads the snapshot, if there is one.
     pub fn snapshot(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
         let Some(head) = self.head()? else { return Ok(None) };
         let mut data = Vec::with_capacity(usize::try_from(head.bytes).unwrap_or(0));
-        for place in 0..head.chunks {
-            let key = chunk_key(head.number, place);
+        for index in 0..head.chunks {
+            let key = chunk_key(head.number, index);
             let value = self.base.get(Tree::Snap, &key)?.ok_or_else(|| {
-                damaged(format!("chunk {place} of {} of the snapshot is missing", head.chunks))
+                damaged(format!("chunk {index} of {} of the snapshot is missing", head.chunks))
             })?;
             data.extend_from_slice(record::unseal(&key, &value)?);
         }
         if data.len() as u64 != head.bytes || crc32fast::hash(&data) != head.crc {
-            return Err(damaged("the snapshot does not fit its checksum".to_owned()));
+            return Err(damaged("the snapshot does not match its checksum".to_owned()));
         }
         Ok(Some((head.meta, Bytes::from(data))))
     }
@@ -105,9 +105,9 @@ fn chunk_prefix(number: u64) -> [u8; 9] {
     prefix
 }
 
-fn chunk_key(number: u64, place: u32) -> [u8; 13] {
+fn chunk_key(number: u64, index: u32) -> [u8; 13] {
     let mut key = [0; 13];
     key[..9].copy_from_slice(&chunk_prefix(number));
-    key[9..].copy_from_slice(&place.to_be_bytes());
+    key[9..].copy_from_slice(&index.to_be_bytes());
     key
 }

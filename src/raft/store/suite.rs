@@ -32,6 +32,6 @@ fn build() -> io::Result<(TempDir, LogStore, Machine)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_librarys_storage_suite_passes() {
+async fn openraft_storage_suite_passes() {
     Suite::test_all(OnDisk).await.expect("suite");
 }

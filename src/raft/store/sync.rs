@@ -1,9 +1,9 @@
-//! How changes reach the database, how they become durable, and how those who wait for it are told.
+//! The write path: how changes reach the database, become durable, and are acknowledged.
 //!
-//! What is to be written, and whoever waits for it, is a [`Job`] in a [`Queue`]: a disk that stalls holds up those who wait
-//! and nobody else. A [`Worker`] takes all that are there, writes them in their order, syncs once, and then completes every
-//! one of them. After a failed write or sync nothing is durable for certain any more (the kernel drops the dirty pages), so
-//! every later wait fails too.
+//! Each write is a [`Job`] in a [`Queue`], so a stalled disk blocks only the tasks that wait for a job. A
+//! [`Worker`] takes all queued jobs, writes them in order, syncs once, and then completes them all. After a
+//! failed write or sync, nothing is certainly durable (the kernel drops the dirty pages), so every later job
+//! fails too.
 
 use std::fs::File;
 use std::io;
@@ -21,16 +21,16 @@ use super::recent::Recent;
 use super::{PURGED, log, record};
 use crate::raft::types::{LogId, Types, Vote};
 
-/// How written bytes become durable, and who has been told so: the seam for tests that need to see or hold a sync.
+/// The sync operation. Tests replace it to observe or delay syncs.
 pub trait DurableSync: Send + Sync {
     /// Returns when everything written to `file`, sled's file in `folder`, is on the disk.
     fn sync(&self, folder: &Path, file: &File) -> io::Result<()>;
 
-    /// A promise that relied on a sync has been given: `vote`, `append`, or a reply to a peer.
+    /// Test hook, called when a `vote`, an `append` or a reply to a peer that depends on a sync is released.
     fn promised(&self, _what: &'static str) {}
 }
 
-/// The real one.
+/// The real sync, by `fdatasync`.
 pub struct Fdatasync;
 
 impl DurableSync for Fdatasync {
@@ -39,14 +39,14 @@ impl DurableSync for Fdatasync {
     }
 }
 
-/// How many syncs, and how long they took.
+/// The number and duration of disk syncs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncStats {
-    /// Syncs since start.
+    /// Number of syncs since startup.
     pub count: u64,
-    /// The last one, in microseconds.
+    /// Duration of the last sync, in microseconds.
     pub last_us: u64,
-    /// The slowest one since start, in microseconds.
+    /// Duration of the slowest sync since startup, in microseconds.
     pub max_us: u64,
 }
 
@@ -58,28 +58,28 @@ struct Counters {
     max_us: AtomicU64,
 }
 
-/// What is to be written, and who waits for it.
+/// A queued write and the waiter to notify when it is durable.
 pub struct Job {
     work: Option<Work>,
     wait: Wait,
-    /// Given back with it.
-    _place: OwnedSemaphorePermit,
+    /// The job's share of the queue's capacity, released when the job is dropped.
+    _permit: OwnedSemaphorePermit,
 }
 
-/// A change of the database.
+/// A change to the database.
 pub enum Work {
-    /// This batch.
+    /// Applies a batch to a tree.
     Write(Tree, Batch),
-    /// These entries; the number is that of the cuts before them.
+    /// Appends log entries. The other fields are the last log id and the number of earlier truncations.
     Append(Batch, Option<LogId>, u64),
-    /// The log ends there: what follows is removed.
+    /// Truncates the log after this log id.
     Cut(Option<LogId>),
-    /// The log begins behind it: what is before is removed.
+    /// Purges the log up to and including this log id.
     Purge(LogId),
 }
 
 enum Wait {
-    /// With the number of cuts before these entries.
+    /// An append. `truncations` is the number of truncations before it.
     Append {
         last: Option<LogId>,
         cuts: u64,
@@ -95,16 +95,16 @@ enum Wait {
     Nobody,
 }
 
-/// Those who wait, in order. Dropping it completes them.
+/// A FIFO queue of jobs. Dropping it completes the queued jobs.
 pub trait Queue: Send + Sync {
-    /// Takes one more; gives it back when the store is closed.
+    /// Adds a job, or returns it if the store is closed.
     fn push(&self, job: Job) -> Result<(), Job>;
 }
 
-/// Jobs that may be under way; whoever comes later waits for a place.
+/// Maximum number of unfinished jobs. Further writers wait for a permit.
 const PLACES: usize = 4096;
 
-/// Handle of the queue.
+/// The handle for queueing writes.
 pub struct Flusher {
     queue: Box<dyn Queue>,
     counters: Arc<Counters>,
@@ -112,20 +112,20 @@ pub struct Flusher {
 }
 
 impl Flusher {
-    /// Starts it for the database in `folder`. `recent` is told what was written.
+    /// Starts the worker for the database in `folder`. The worker reports written entries to `cache`.
     pub fn start(
         folder: &Path,
-        base: Arc<dyn Base>,
+        backend: Arc<dyn Base>,
         mark: MarkFile,
-        recent: Arc<Recent>,
+        cache: Arc<Recent>,
         queue: StartQueue,
     ) -> io::Result<Self> {
         let counters = Arc::new(Counters::default());
         let worker = Worker {
             folder: folder.to_owned(),
-            base,
+            base: backend,
             mark,
-            recent,
+            recent: cache,
             counters: counters.clone(),
             cuts: 0,
             failed: None,
@@ -133,30 +133,37 @@ impl Flusher {
         Ok(Flusher { queue: queue(worker)?, counters, places: Arc::new(Semaphore::new(PLACES)) })
     }
 
-    /// Writes entries, the last of which is `last`, and completes `done` when they are durable.
-    pub async fn append(&self, entries: Batch, last: Option<LogId>, cuts: u64, done: IOFlushed<Types>) {
-        let work = Some(Work::Append(entries, last, cuts));
-        if let Err(Wait::Append { done, .. }) = self.push(work, Wait::Append { last, cuts, done }).await {
+    /// Queues log entries that end with `last`. `done` is completed when they are durable.
+    pub async fn append(
+        &self,
+        entries: Batch,
+        last: Option<LogId>,
+        truncations: u64,
+        done: IOFlushed<Types>,
+    ) {
+        let work = Some(Work::Append(entries, last, truncations));
+        if let Err(Wait::Append { done, .. }) =
+            self.push(work, Wait::Append { last, cuts: truncations, done }).await
+        {
             done.io_completed(Err(stopped()));
         }
     }
 
-    /// Writes a vote; returns when it is durable.
+    /// Writes a vote and waits until it is durable.
     pub async fn vote(&self, record: Batch, vote: Vote) -> io::Result<()> {
         self.wait(Some(Work::Write(Tree::Meta, record)), |done| Wait::Vote { vote, done }).await
     }
 
-    /// Returns when everything written so far, and `work`, is durable.
+    /// Waits until `work` and all earlier writes are durable.
     pub async fn all(&self, work: Option<Work>) -> io::Result<()> {
         self.wait(work, |done| Wait::Plain { done }).await
     }
 
-    /// Makes a change, in its turn.
+    /// Queues a change without waiting for it to be written or synced.
     pub async fn write(&self, work: Work) -> io::Result<()> {
         self.push(Some(work), Wait::Nobody).await.map_err(|_| stopped())
     }
 
-    /// Figures for metrics.
     pub fn stats(&self) -> SyncStats {
         SyncStats {
             count: self.counters.count.load(Ordering::Relaxed),
@@ -165,7 +172,8 @@ impl Flusher {
         }
     }
 
-    /// How many rounds of work were done, and whether one is to be done: a disk whose number stands still stalls.
+    /// Returns the number of completed batches and whether jobs are pending. If jobs are pending and the
+    /// number stops growing, the disk has stalled.
     pub fn progress(&self) -> (u64, bool) {
         (self.counters.rounds.load(Ordering::Relaxed), self.places.available_permits() < PLACES)
     }
@@ -175,34 +183,34 @@ impl Flusher {
         work: Option<Work>,
         wait: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Wait,
     ) -> io::Result<()> {
-        let (done, answer) = oneshot::channel();
+        let (done, completion) = oneshot::channel();
         if self.push(work, wait(done)).await.is_err() {
             return Err(stopped());
         }
-        answer.await.unwrap_or_else(|_| Err(stopped()))
+        completion.await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    /// Gives back who waits where the store is closed.
+    /// Queues a job, or returns its waiter if the store is closed.
     async fn push(&self, work: Option<Work>, wait: Wait) -> Result<(), Wait> {
-        let _place = self.places.clone().acquire_owned().await.expect("it is never closed");
-        self.queue.push(Job { work, wait, _place }).map_err(|job| job.wait)
+        let _permit = self.places.clone().acquire_owned().await.expect("the semaphore is never closed");
+        self.queue.push(Job { work, wait, _permit }).map_err(|job| job.wait)
     }
 }
 
-/// Writes, makes it durable, and completes those who wait.
+/// The worker that writes jobs, syncs them and notifies their waiters.
 pub struct Worker {
     folder: std::path::PathBuf,
     base: Arc<dyn Base>,
     mark: MarkFile,
     recent: Arc<Recent>,
     counters: Arc<Counters>,
-    /// How often the end of the log was cut off.
+    /// Number of times that the log has been truncated.
     cuts: u64,
     failed: Option<(io::ErrorKind, String)>,
 }
 
 impl Worker {
-    /// Writes what they bring, in their order; the first half of [`Worker::work`].
+    /// Writes the jobs' changes in order, without a sync. This is the first half of [`Worker::work`].
     pub fn write(&mut self, batch: &mut [Job]) {
         for work in batch.iter_mut().filter_map(|job| job.work.take()) {
             let result = if self.failed.is_none() { self.change(work) } else { Ok(()) };
@@ -210,7 +218,7 @@ impl Worker {
         }
     }
 
-    /// One sync for all of them.
+    /// Writes the jobs, syncs once if any has a waiter, and completes them.
     pub fn work(&mut self, mut batch: Vec<Job>) {
         self.write(&mut batch);
         if batch.iter().any(|job| !matches!(job.wait, Wait::Nobody)) {
@@ -225,22 +233,23 @@ impl Worker {
     fn change(&mut self, work: Work) -> io::Result<()> {
         match work {
             Work::Write(tree, batch) => self.base.write(tree, batch),
-            Work::Append(entries, last, cuts) => {
+            Work::Append(entries, last, truncations) => {
                 self.base.write(Tree::Log, entries)?;
-                self.recent.written(last.map_or(0, |last| last.index() + 1), cuts);
+                self.recent.written(last.map_or(0, |last| last.index() + 1), truncations);
                 Ok(())
             }
             Work::Cut(last) => self.cut(last),
             Work::Purge(upto) => {
                 self.base.insert(Tree::Meta, PURGED, record::encode(PURGED, &upto)?)?;
-                // Marker and entries are in different trees: only the sync between keeps their order on the disk.
+                // The marker and the entries are in different trees, so only this sync guarantees that the
+                // marker reaches the disk first.
                 self.base.sync()?;
                 self.remove(0, Some(upto.index() + 1))
             }
         }
     }
 
-    /// The mark says so, durably, before the log ends there.
+    /// Truncates the log. The high-water mark is lowered durably first, so that it is never ahead of the log.
     fn cut(&mut self, last: Option<LogId>) -> io::Result<()> {
         self.cuts += 1;
         let mut mark = self.mark.get();
@@ -272,7 +281,7 @@ impl Worker {
 
     fn note(&mut self, result: io::Result<()>) {
         if let Err(error) = result {
-            tracing::error!(folder = %self.folder.display(), %error, "the disk did not take what was written; this node stops");
+            tracing::error!(folder = %self.folder.display(), %error, "writing to the Raft log failed; this node will stop");
             self.failed = Some((error.kind(), format!("{}: write failed: {error}", self.folder.display())));
         }
     }
@@ -281,8 +290,9 @@ impl Worker {
         let mut mark = self.mark.get();
         for job in batch {
             match &job.wait {
-                // What was cut off since is no part of the log any more.
-                Wait::Append { last: Some(last), cuts, .. } if *cuts == self.cuts => {
+                // An append that was followed by a truncation may no longer be in the log, so it does not
+                // count.
+                Wait::Append { last: Some(last), cuts: truncations, .. } if *truncations == self.cuts => {
                     mark.last = Some(HighWater::of_log(last));
                 }
                 Wait::Vote { vote, .. } => mark.vote = Some(HighWater::of_vote(vote)),
@@ -304,7 +314,7 @@ impl Worker {
             }
             Wait::Vote { done, .. } => {
                 self.base.promised("vote");
-                // The waiter may have gone; what it waited for is durable all the same.
+                // The waiter may have been dropped, which does not affect durability.
                 let _ = done.send(result);
             }
             Wait::Plain { done } => {
