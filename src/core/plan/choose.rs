@@ -548,8 +548,7 @@ fn best<'a, 'b>(
     if recovery.semi_sync.is_some() && !missing.is_empty() && !may_lack {
         return Err(Refusal::PossibleDataLoss {
             why: format!(
-                "acknowledged writes may be lost: no candidate has everything that the semi-sync \
-                 replicas received; {} lacks {missing}{}",
+                "no candidate has everything that the semi-sync replicas received; {} lacks {missing}{}",
                 first.member.address,
                 first.unusable_donors_text()
             ),

@@ -99,8 +99,8 @@ fn purged(order: &StandingOrder, returned: &ServerFacts, primary: &ServerFacts) 
     let is_needed = order.cause != Cause::Writable;
     is_needed.then(|| {
         format!(
-            "cannot rejoin, but no data was lost: it needs {gone}, which the primary has purged from its \
-         binlogs; {BUILD_ANEW}"
+            "cannot rejoin, but none of its data is lost: it needs {gone}, which the primary has purged \
+             from its binlogs; {BUILD_ANEW}"
         )
     })
 }
@@ -111,8 +111,8 @@ pub fn refused_for_good(pointed: &ServerFacts) -> Option<String> {
     let errors = pointed.channels.iter().filter_map(|channel| channel.receiver_error.as_ref());
     let (code, text) = errors.into_iter().find(|(code, _)| SOURCE_REFUSES.contains(code))?;
     Some(format!(
-        "cannot rejoin, but no data was lost: the primary cannot send the transactions that it needs \
-         (error {code}: {text}); {BUILD_ANEW}"
+        "cannot rejoin, but none of its data is lost: the primary cannot send the transactions that it \
+         needs (error {code}: {text}); {BUILD_ANEW}"
     ))
 }
 
@@ -140,9 +140,9 @@ fn of_its_own(returned: &ServerFacts, lost: &GtidSet) -> String {
     whole.merge(lost);
     let number = returned.executed.lacks(&whole);
     format!(
-        "lost {number} of its own transactions, which the primary has: {lost}, so the cluster has \
-         lost no data. A source never sends a server its own transactions, so replication would run \
-         without ever restoring them; rebuild this server"
+        "lost {number} of its own transactions, which the primary has: {lost} (so the cluster has not \
+         lost them). A source never sends a server its own transactions, so replication would never \
+         restore them; rebuild this server"
     )
 }
 

@@ -197,7 +197,7 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
     let acker =
         cx.cluster.members.get(acker).map_or_else(|| acker.to_string(), |member| member.address.to_string());
     Some(format!(
-        "{name} may have lost a write in its restart: it does not sync each commit to disk, and \
+        "{name} may have lost data in its restart: it does not sync each commit to disk, and \
          {acker}, which may hold a write that it lost, is unreachable"
     ))
 }

@@ -43,8 +43,8 @@ pub(super) fn check_semi_sync(
         true => Ok(()),
         false => Err(Refusal::PossibleDataLoss {
             why: format!(
-                "acknowledged writes may be lost: a commit waits for {acks} of {} semi-sync \
-                 replicas, and {} of them may lack what they acknowledged ({})",
+                "a commit waits for {acks} of {} semi-sync replicas, and {} of them may lack what they \
+                 acknowledged ({})",
                 ackers.len(),
                 doubts.len(),
                 doubts.join("; ")
