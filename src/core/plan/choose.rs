@@ -345,7 +345,17 @@ fn eligible<'a>(
     if rule == PromotionRule::MustNot {
         return Err("its promotion rule is must_not".into());
     }
-    let Some(facts) = inputs.facts.get(&member.server) else {
+    // A recovery does not read these two kinds of server, so missing facts do not mean that they are down.
+    let facts = inputs.facts.get(&member.server);
+    let sources = facts.map_or(0, |facts| facts.channels.len()).max(member.channels as usize);
+    if sources > 1 {
+        return Err(format!("it has {sources} sources; multi-source servers are never promoted"));
+    }
+    let is_direct = member.source.as_ref() == Some(&recovery.old_primary.server);
+    if facts.is_none() && !is_direct && second_tier::source(cluster, recovery, member).is_none() {
+        return Err(second_tier::not_direct_text(cluster, member));
+    }
+    let Some(facts) = facts else {
         return Err(match recovery.kind {
             Kind::Switchover => "it is unreachable".into(),
             _ => "it is unreachable, or its IO thread was not confirmed stopped, so its transactions \
@@ -353,18 +363,10 @@ fn eligible<'a>(
                 .into(),
         });
     };
-    if facts.channels.len() > 1 || member.channels > 1 {
-        return Err(format!(
-            "it has {} sources; multi-source servers are never promoted",
-            facts.channels.len()
-        ));
-    }
     let Some(channel) = facts.channels.first() else {
         return Err("it is not a replica".into());
     };
-    if member.source.as_ref() != Some(&recovery.old_primary.server)
-        && let Some(why) = second_tier::hinders(cluster, recovery, member, inputs)
-    {
+    if !is_direct && let Some(why) = second_tier::hinders(cluster, recovery, member, inputs) {
         return Err(why);
     }
     if !facts.gtid_on || !channel.by_gtid {

@@ -24,6 +24,13 @@ pub fn is_fed(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     source(cluster, recovery, member).is_some_and(Member::is_binlog_server)
 }
 
+/// Returns the reason for a member that is not a candidate because of its place in the topology.
+pub(super) fn not_direct_text(cluster: &Cluster, member: &Member) -> String {
+    let source = member.source.as_ref().and_then(|source| cluster.members.get(source));
+    let through = source.map(|source| format!(" (it replicates from {})", source.address));
+    format!("it is not a direct replica of the primary{}", through.unwrap_or_default())
+}
+
 /// Returns why a server that is not a direct replica of the old primary may not be promoted.
 pub(super) fn hinders(
     cluster: &Cluster,
@@ -32,9 +39,7 @@ pub(super) fn hinders(
     inputs: &Sets,
 ) -> Option<String> {
     let Some(source) = source(cluster, recovery, member) else {
-        return Some(
-            "it is a second-tier replica, or otherwise not a direct replica of the old primary".into(),
-        );
+        return Some(not_direct_text(cluster, member));
     };
     let (server, address) = (&source.server, &source.address);
     if source.is_binlog_server() {

@@ -160,9 +160,9 @@ fn each_hard_rule_passes_a_server_over_and_says_why() {
         }),
         ("its promotion rule is must_not", |case, n| case.rule(n, PromotionRule::MustNot)),
         ("its IO thread was not confirmed stopped", |case, n| drop(case.sets.facts.remove(&id(n)))),
-        ("it has 1 sources; multi-source servers are never promoted", |case, n| case.member(n).channels = 2),
+        ("it has 2 sources; multi-source servers are never promoted", |case, n| case.member(n).channels = 2),
         ("it is not a replica", |case, n| case.facts(n).channels.clear()),
-        ("not a direct replica of the old primary", |case, n| case.member(n).source = Some(id(9))),
+        ("not a direct replica of the primary", |case, n| case.member(n).source = Some(id(9))),
         ("it does not replicate by GTID", |case, n| case.channel(n).by_gtid = false),
         ("it does not write replicated transactions to its binlog", |case, n| {
             case.facts(n).log_replica_updates = false

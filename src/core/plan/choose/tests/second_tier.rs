@@ -51,3 +51,15 @@ fn a_binlog_server_is_never_promoted_but_its_transactions_count_for_its_replicas
     assert_eq!(decision.must_hold, set(&format!("{PRIMARY}:1-12")));
     assert_eq!(case.why(2), "it is a binlog server, and holds no data");
 }
+
+#[test]
+fn a_server_that_is_not_read_by_design_is_not_called_unreachable() {
+    for kind in [Kind::Failover, Kind::Switchover] {
+        let mut case = Case::of(kind);
+        case.member(3).source = Some(id(2));
+        case.member(4).channels = 2;
+        case.sets.facts.retain(|server, _| *server == id(2));
+        assert_eq!(case.why(3), "it is not a direct replica of the primary (it replicates from db2:3306)");
+        assert_eq!(case.why(4), "it has 2 sources; multi-source servers are never promoted");
+    }
+}
