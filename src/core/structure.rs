@@ -1,4 +1,5 @@
-//! Clusters and their members as the group knows them. Membership is committed; nothing is concluded from absence.
+//! Clusters and their members as recorded in the log. Membership is committed: a server is not removed just
+//! because it is unreachable.
 
 pub mod boot_settings;
 pub mod care;
@@ -23,29 +24,24 @@ use crate::model::{
     sinks::Untold,
 };
 
-/// The server a step is for: who it must be, and where it was last dialled.
+/// The server that a step runs on: its expected identity and its last known address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
-    /// Quorate's name for it.
     pub server: ServerId,
-    /// What it must say of itself on the very session the step runs over.
+    /// The identity that the server must report on the session that runs the step.
     pub identity: Identity,
-    /// Where it is dialled.
     pub address: Address,
 }
 
-/// An on/off switch with its story.
+/// The switch for automatic recoveries, with a record of who last set it and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switch {
-    /// On or off.
     pub enabled: bool,
-    /// Who set it.
     pub by: String,
-    /// Why.
     pub why: String,
-    /// Log time.
+    /// The log time of the last change.
     pub at_ms: u64,
-    /// Off, and what would be done is recorded.
+    /// Whether observe mode is on: `enabled` is false, and the failovers that would have run are recorded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub observe: bool,
 }
@@ -56,39 +52,40 @@ impl Default for Switch {
     }
 }
 
-/// Something with an owner and an end: downtime, maintenance.
+/// A downtime, a maintenance window or a lock, with its owner, reason and expiry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Pause {
-    /// Owner.
     pub by: String,
-    /// Why.
     pub why: String,
-    /// Log time of its end.
+    /// The log time of the expiry.
     pub until_ms: u64,
 }
 
-/// How safe an acknowledged write of this cluster is (P6).
+/// The protection that acknowledged writes have in a failover (P6).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "mode")]
 pub enum Durability {
-    /// No semi-sync: what the promoted replica had not received is lost, and recorded.
+    /// No semi-sync. Transactions that the promoted replica has not received are lost; the known loss is
+    /// recorded.
     #[default]
     Async,
-    /// Semi-sync as P6 wants it: a commit waits for `acks` of `ackers`, for ever.
+    /// Lossless semi-sync: a commit waits for `acks` of the `ackers`, without a timeout.
     SemiSync {
-        /// Acknowledgements a commit waits for (k).
+        /// The number of acknowledgements that a commit waits for.
         acks: u32,
-        /// Who may acknowledge.
+        /// The replicas that may acknowledge a commit.
         ackers: Vec<ServerId>,
     },
-    /// Semi-sync is there but does not hold (finite time-out, fell back, too few ackers): asynchronous rules.
+    /// Semi-sync is configured but gives no guarantee: its timeout is finite, it has fallen back, or it has
+    /// too few replicas. A failover follows the rules for asynchronous replication.
     Unprotected {
-        /// What is missing.
+        /// The reason why there is no guarantee.
         why: String,
     },
 }
 
-/// The start of the ids under which semi-sync replicas that are not members stand among the recorded ackers.
+/// The prefix of the placeholder ids for semi-sync replicas that are not members. The ids are stored, so it
+/// must not change.
 const UNKNOWN_ACKER: &str = "unknown semi-sync replica ";
 
 impl Durability {
@@ -111,7 +108,7 @@ impl Durability {
         }
     }
 
-    /// The same, with these among those who may acknowledge; without semi-sync nobody does.
+    /// Adds servers to the semi-sync replicas. It has no effect without semi-sync.
     pub fn with(self, more: impl IntoIterator<Item = ServerId>) -> Self {
         match self {
             Self::SemiSync { acks, ackers } => {
@@ -128,134 +125,132 @@ impl fmt::Display for Durability {
         match self {
             Self::Async => f.write_str("asynchronous"),
             Self::SemiSync { acks, ackers } => {
-                write!(f, "semi-sync: a commit waits for {acks} of {} ackers", ackers.len())
+                write!(f, "semi-sync: a commit waits for {acks} of {} replicas", ackers.len())
             }
             Self::Unprotected { why } => write!(f, "unprotected: {why}"),
         }
     }
 }
 
-/// Whether a member can be used.
+/// Whether a member is in service, and why not.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
 pub enum MemberState {
-    /// In service.
+    /// The member is in service.
     #[default]
     Normal,
-    /// A part of its identity changed: no candidate until a person confirms.
+    /// A part of the member's identity changed. It is not a candidate until an operator confirms it.
     Changed {
-        /// Bound and seen identity.
+        /// A description of the recorded and the reported identity.
         what: String,
     },
-    /// A former primary that holds transactions the cluster does not have; read-only, replicates from nobody.
+    /// The member has diverged from the primary, usually as a former primary with errant transactions. It is
+    /// read-only and does not replicate.
     Quarantined {
-        /// The errant set; empty where it lacks some of its own.
+        /// The errant GTID set; empty if the server has instead lost transactions that it wrote.
         errant: String,
-        /// What is known about it.
+        /// Details, such as whether clients may have seen the transactions commit.
         why: String,
     },
-    /// Replaced as primary; not seen since.
+    /// The member was replaced as primary and has not rejoined yet.
     Replaced,
 }
 
 /// A server of a cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Member {
-    /// Quorate's name for it.
     pub server: ServerId,
-    /// What it must say of itself.
+    /// The identity that the server must report.
     pub identity: Identity,
-    /// Where it is dialled.
     pub address: Address,
-    /// Version text as last committed.
+    /// The last recorded version string.
     pub version: String,
-    /// Whom it replicates from, as last committed: by the channel that [`Cluster::channel_of`] names; `None` for a
-    /// primary.
+    /// The last recorded source, on the channel that [`Cluster::channel_of`] selects; `None` if the member
+    /// does not replicate.
     pub source: Option<ServerId>,
-    /// Name of that channel.
+    /// The name of that channel.
     pub channel: String,
-    /// Number of channels; more than one is shown and never promoted.
+    /// The number of replication channels. A multi-source replica is never promoted.
     pub channels: u32,
-    /// Datacenter by policy, if any.
+    /// The datacenter according to policy, if any.
     pub datacenter: Option<String>,
-    /// Whether it can be used.
     pub state: MemberState,
 }
 
 impl Member {
-    /// The member as a step's target.
+    /// Returns the member as the target of a step.
     pub fn target(&self) -> Target {
         Target { server: self.server.clone(), identity: self.identity.clone(), address: self.address.clone() }
     }
 
-    /// Whether it only keeps and serves binlogs.
+    /// Returns whether the member only stores and serves binlogs.
     pub fn is_binlog_server(&self) -> bool {
         names_a_binlog_server(&self.version)
     }
 }
 
-/// A replication topology under Quorate's care.
+/// A replication topology that Quorate manages.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Own id; outlives its primary.
+    /// The id, which stays the same when the primary changes.
     pub id: ClusterId,
-    /// Name given by people; unique.
+    /// A unique name chosen by operators.
     pub alias: Option<String>,
-    /// Dialect of its members.
     pub flavor: Flavor,
-    /// The primary; `None` while two or none are seen.
+    /// `None` if discovery found no primary or more than one.
     pub primary: Option<ServerId>,
-    /// Counts the changes of the primary.
+    /// The primary epoch, which is incremented with every change of the primary.
     pub epoch: u64,
-    /// Members by name.
     pub members: BTreeMap<ServerId, Member>,
-    /// Structure generation: changes with members, identities, edges, primary epoch and policy; never with samples.
+    /// The structure generation. It is incremented when members, identities, sources, the primary or the
+    /// policy change, but never by a probe result.
     pub generation: u64,
-    /// Automatic recoveries of this cluster.
+    /// The cluster's switch for automatic recoveries.
     pub recoveries: Switch,
-    /// Durability as last committed.
+    /// The last recorded durability.
     pub durability: Durability,
-    /// The recovery or operation that holds the slot.
+    /// The recovery lock: the id of the running failover or switchover.
     pub slot: Option<u64>,
-    /// Attempts since the last completed recovery that did not complete.
+    /// The number of unsuccessful failovers since the last successful recovery.
     pub failed_attempts: u32,
-    /// Log time before which no further automatic attempt starts.
+    /// The log time at which the backoff after an unsuccessful failover ends.
     pub retry_not_before_ms: u64,
-    /// The last receiver that was restarted as a witness under the present primary.
+    /// The last canary check under the current primary.
     #[serde(default)]
     pub witness: Option<Witness>,
-    /// What sinks do not take of what happened here, by their names in policy.
+    /// Delivery failures of this cluster's events, by the sink's name in policy.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub untold: BTreeMap<String, Untold>,
-    /// What operators asked for.
+    /// The state that operators requested.
     #[serde(default, skip_serializing_if = "Desired::is_default")]
     pub desired: Desired,
-    /// How its servers were seen to start.
+    /// The recorded starts of the cluster's servers.
     #[serde(default, skip_serializing_if = "Starts::is_empty")]
     pub starts: Starts,
 }
 
-/// The one receiver that is restarted to find out whether a silent primary lives (ADR 0005).
+/// A canary check: one replica's IO thread is restarted to test whether an unresponsive primary still accepts
+/// connections (ADR 0005).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Witness {
-    /// Log index of the call: what permits its steps.
+    /// The index of the log entry that authorizes the check.
     pub id: u64,
-    /// The replica.
+    /// The canary replica.
     pub target: Target,
-    /// Channel from the primary.
+    /// The replica's channel from the primary.
     pub channel: String,
-    /// Node and term that called it, the only ones to restart it.
+    /// The node and term that started the check. Only that leader may restart the IO thread.
     pub owner: (u64, u64),
-    /// Log time of the call.
+    /// The log time of the start.
     pub at_ms: u64,
-    /// Its receiver was seen started again, or a recovery took it over.
+    /// Whether the IO thread was seen running again, or a recovery has taken the replica over.
     pub settled: bool,
-    /// A node has heard the primary since: the episode is over, and the next may have a witness of its own.
+    /// Whether a node has reached the primary since. The next outage may then have its own canary check.
     pub answered: bool,
 }
 
 impl Cluster {
-    /// One that is taken under care: no members yet, nothing known of its primary, nothing has happened.
+    /// Returns an empty cluster.
     pub fn new(id: ClusterId, flavor: Flavor) -> Self {
         Self {
             id,
@@ -277,36 +272,38 @@ impl Cluster {
         }
     }
 
-    /// What people call it: the alias, else the id.
+    /// Returns the display name: the alias, or else the id.
     pub fn name(&self) -> &str {
         self.alias.as_deref().unwrap_or(&self.id.0)
     }
 
-    /// The primary's member entry.
     pub fn primary_member(&self) -> Option<&Member> {
         self.primary.as_ref().and_then(|id| self.members.get(id))
     }
 
-    /// The co-primary: it and the primary replicate from each other, and only the primary takes writes.
+    /// Returns the co-primary: a read-only member that replicates from the primary, and from which the
+    /// primary replicates.
     pub fn co_primary(&self) -> Option<&Member> {
         let primary = self.primary_member()?;
         let other = self.members.get(primary.source.as_ref()?)?;
         (other.source.as_ref() == Some(&primary.server)).then_some(other)
     }
 
-    /// Direct replicas of `source`, as committed.
+    /// Returns the recorded direct replicas of `source`.
     pub fn replicas_of<'a>(&'a self, source: &'a ServerId) -> impl Iterator<Item = &'a Member> {
         self.members.values().filter(move |m| m.source.as_ref() == Some(source))
     }
 
-    /// The replica of `primary` from which a member of the second tier replicates; `None` for any other member.
+    /// Returns the intermediate source between `primary` and a second-tier member; `None` for any other
+    /// member.
     pub fn between(&self, primary: &ServerId, member: &Member) -> Option<&Member> {
         let source = self.members.get(member.source.as_ref().filter(|_| member.server != *primary)?)?;
         (source.server != *primary && source.source.as_ref() == Some(primary)).then_some(source)
     }
 
-    /// The channel by which a member with several sources belongs here, is judged and shown: the one from the primary, else from
-    /// the source on record, else the one on record itself, else its first.
+    /// Returns the channel by which a member is analyzed and displayed. For a multi-source replica the order
+    /// of preference is: the channel from the primary, the channel from the recorded source, the recorded
+    /// channel name, the first channel.
     pub fn channel_of<'a>(&self, member: &Member, facts: &'a ServerFacts) -> Option<&'a Channel> {
         let on_record = member.source.as_ref().and_then(|source| self.members.get(source));
         let mut sources = self.primary_member().into_iter().chain(on_record);
@@ -316,13 +313,14 @@ impl Cluster {
             .or_else(|| facts.channels.first())
     }
 
-    /// The member that a channel receives from: by its address, else by what it said of itself.
+    /// Returns the member that a channel replicates from, matched by address, then by UUID, then by
+    /// `server_id`.
     pub fn source_of(&self, channel: &Channel) -> Option<&Member> {
         let by_uuid = || {
             let uuid = channel.source_uuid.as_ref()?;
             self.members.values().find(|m| m.identity.server_uuid.as_ref() == Some(uuid))
         };
-        // The source of another topology may have the same number.
+        // A `server_id` is the last resort, because a source in another topology may have the same one.
         let by_server_id = || {
             let id = channel.source_server_id.filter(|id| *id != 0 && channel.source_uuid.is_none())?;
             self.members.values().find(|m| m.identity.server_id == id)
@@ -330,7 +328,6 @@ impl Cluster {
         self.member_at(&channel.source).or_else(by_uuid).or_else(by_server_id)
     }
 
-    /// A member by address.
     pub fn member_at(&self, address: &Address) -> Option<&Member> {
         self.members.values().find(|m| &m.address == address)
     }

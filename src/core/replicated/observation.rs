@@ -1,5 +1,5 @@
-//! Failures that were only observed: what Quorate would have done, and what somebody else did then. That is how people compare two
-//! tools before they let one of them act.
+//! Failures that were seen in observe mode: what Quorate would have done, and what happened instead.
+//! Operators use these records to compare Quorate with another tool before they let it act.
 
 use std::collections::BTreeMap;
 
@@ -13,55 +13,55 @@ use crate::{
     },
 };
 
-/// What a leader saw, and would have done.
+/// A failure that the leader saw in observe mode, and the failover that it would have run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Observed {
-    /// Whose primary.
     pub cluster: ClusterId,
-    /// At which epoch.
+    /// The primary epoch at the time of the failure.
     pub epoch: u64,
-    /// What a majority agreed on.
+    /// The problem that a majority of the voters agreed on.
     pub code: Code,
-    /// Its address.
+    /// The address of the failed primary.
     pub old_primary: String,
-    /// Who would have been promoted; `None`: nobody.
+    /// The address of the server that would have been promoted, if any.
     pub candidate: Option<String>,
-    /// Why nobody, or what else there is to say.
+    /// The reason why there was no candidate, or other remarks on the plan.
     pub why: String,
     /// Transactions that would have been lost.
     pub lost: String,
-    /// Each server with its reason.
+    /// Each server, with the reason why it was or was not chosen.
     pub considered: Vec<Considered>,
 }
 
-/// What became of it without Quorate.
+/// How an observed failure ended without Quorate's intervention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// Who serves since; `None`: the old primary came back.
+    /// The address of the new primary; `None` if the old primary came back.
     pub primary: Option<String>,
-    /// In a sentence.
+    /// A description of what happened.
     pub what: String,
-    /// Log time.
+    /// The log time at which the outcome was recorded.
     pub at_ms: u64,
 }
 
-/// One of them.
+/// The record of one observed failure.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Observation {
-    /// Log index of its record.
+    /// The index of the log entry that recorded the failure.
     pub id: u64,
-    /// What was seen.
     pub seen: Observed,
-    /// Log time.
+    /// The log time at which the failure was recorded.
     pub at_ms: u64,
     /// Wall time, for display.
     pub wall_ms: u64,
-    /// `None`: nothing yet.
+    /// `None` while the failure lasts.
     pub outcome: Option<Outcome>,
 }
 
-/// Who was made the primary by somebody else while the one on record is dead: the only server that takes writes and replicates from
-/// nobody, once another follows it or none is left to. `facts`: of those who answer now.
+/// Returns the server that an operator or another tool has promoted while the recorded primary is dead.
+///
+/// That is the only writable server without a source. It counts once another server replicates from it, or if
+/// no other server is reachable. `facts` holds the reachable servers.
 pub fn successor<'a>(cluster: &'a Cluster, facts: &BTreeMap<ServerId, ServerFacts>) -> Option<&'a ServerId> {
     let old = cluster.primary.as_ref()?;
     if facts.contains_key(old) {
@@ -87,7 +87,7 @@ mod tests {
     use crate::{core::samples, model::server::Flavor};
 
     #[test]
-    fn a_successor_takes_writes_and_is_followed() {
+    fn a_successor_is_writable_and_has_a_replica() {
         let cluster = samples::cluster(Flavor::MySql, 3);
         let read = |n: u32, writable: bool, source: Option<u32>| {
             let mut facts = samples::facts(Flavor::MySql, n);
@@ -111,7 +111,8 @@ mod tests {
         let follower = || read(3, false, Some(2));
         assert_eq!(judge(vec![read(2, true, None), follower()]), Some(samples::id(2)));
         assert_eq!(judge(vec![read(2, true, None)]), Some(samples::id(2)));
-        // Not yet open; not yet followed; two of them; and the primary on record lives.
+        // No successor: it is still read-only, it has no replica yet, two servers are writable, or the
+        // recorded primary is alive.
         assert_eq!(judge(vec![read(2, false, None), follower()]), None);
         assert_eq!(judge(vec![read(2, true, None), read(3, false, Some(1))]), None);
         assert_eq!(judge(vec![read(2, true, None), read(3, true, None)]), None);

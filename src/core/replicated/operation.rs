@@ -1,13 +1,15 @@
-//! The record of an operation: jobs on servers, in stages, each with what takes it back. It changes no role.
+//! The record of an operation: jobs on servers, grouped in stages, each with a rollback. An operation never
+//! changes the primary.
 //!
 //! ```text
 //!   Running ──► ended: done
 //!      └──► Undoing ──► ended: undone | unfinished
 //! ```
-//! A stage begins when all jobs of the one before are done, so that every state on the way is one that was planned. Whoever leads
-//! next reads the servers again and goes on: a job that is done is found done.
+//! A stage starts when all jobs of the previous stage are done, so every intermediate topology is a planned
+//! one. A new leader reads the servers again and continues; it recognizes finished jobs from the servers'
+//! state.
 //!
-//! A recovery or switchover of the cluster takes what it needs at once: the operation is undone behind it.
+//! A recovery does not wait for an operation. It interrupts the operation, which is rolled back afterwards.
 
 use std::collections::BTreeSet;
 
@@ -19,47 +21,42 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 
-/// What is done to a server.
+/// The change that a job makes on its server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Deed {
-    /// Replicate from another source.
+    /// Points the server at another source.
     Follow {
-        /// By which channel.
         channel: String,
-        /// Whom it followed before; `None`: nobody.
+        /// The previous source, if any.
         from: Option<ServerId>,
-        /// Whom it is to follow.
+        /// The new source.
         to: ServerId,
     },
-    /// Apply all that was received, and forget the source.
+    /// Applies the whole relay log and removes the replication channel.
     Leave {
-        /// Of which channel.
         channel: String,
-        /// Whom it followed.
+        /// The previous source.
         from: ServerId,
     },
-    /// Something where it stands.
+    /// Runs a command that does not move the server in the topology.
     Tend {
-        /// What.
         chore: Chore,
-        /// What takes it back; `None`: nothing.
+        /// The command that rolls this one back, if there is one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         back: Option<Chore>,
     },
 }
 
-/// One deed on one server.
+/// One change on one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// On whom.
     pub server: ServerId,
-    /// What.
     pub deed: Deed,
 }
 
 impl Job {
-    /// What takes it back, if anything does.
+    /// Returns the job that rolls this one back, if there is one.
     pub fn undone_by(&self) -> Option<Self> {
         let deed = match &self.deed {
             Deed::Follow { channel, from: Some(from), to } => {
@@ -76,7 +73,7 @@ impl Job {
         Some(Self { server: self.server.clone(), deed })
     }
 
-    /// Whom the server is to follow after it.
+    /// Returns the new source, if the job points the server at one.
     pub fn source(&self) -> Option<&ServerId> {
         match &self.deed {
             Deed::Follow { to, .. } => Some(to),
@@ -84,7 +81,7 @@ impl Job {
         }
     }
 
-    /// Whether the server follows `source` before or after it.
+    /// Returns whether the server replicates from `source` before or after the job.
     pub fn touches(&self, source: &ServerId) -> bool {
         match &self.deed {
             Deed::Follow { from, to, .. } => to == source || from.as_ref() == Some(source),
@@ -94,51 +91,51 @@ impl Job {
     }
 }
 
-/// What a repair rests on: nodes that each saw the same problem of one server, by their own probes (P2).
+/// The evidence for an automatic repair: the nodes whose own probes showed the same problem on one server
+/// (P2).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agreement {
-    /// The problem.
     pub code: Code,
-    /// Whose.
+    /// The server that has the problem.
     pub subject: ServerId,
-    /// Who saw it.
+    /// The nodes that saw the problem.
     pub nodes: BTreeSet<u64>,
 }
 
-/// How far it has got.
+/// The status of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Course {
-    /// Its jobs are being done.
+    /// The jobs are running.
     Running,
-    /// Given up, and being taken back.
+    /// The operation was aborted and is being rolled back.
     Undoing {
-        /// Why, in a sentence.
+        /// The reason for the abort.
         why: String,
     },
-    /// All is as wished.
+    /// All jobs succeeded.
     Done,
-    /// All is as it was.
+    /// The operation was aborted and fully rolled back.
     Undone {
-        /// Why it was given up.
+        /// The reason for the abort.
         why: String,
     },
-    /// It was given up, and not all of it could be taken back.
+    /// Some servers could not be rolled back or, if the jobs are independent, could not be changed.
     Unfinished {
-        /// Why it was given up.
+        /// The reason why the operation did not complete.
         why: String,
-        /// Servers that are not as they were, with how they are.
+        /// The affected servers, each with a description of its state.
         left: Vec<(ServerId, String)>,
     },
 }
 
 impl Course {
-    /// Over, whichever way.
+    /// Returns whether the operation has ended, successfully or not.
     pub fn ended(&self) -> bool {
         !matches!(self, Self::Running | Self::Undoing { .. })
     }
 
-    /// Its stable name.
+    /// Returns the stable name that clients see.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -149,7 +146,7 @@ impl Course {
         }
     }
 
-    /// Why it was given up; empty where it was not.
+    /// Returns why the operation did not complete, or an empty string.
     pub fn why(&self) -> &str {
         match self {
             Self::Running | Self::Done => "",
@@ -158,68 +155,65 @@ impl Course {
     }
 }
 
-/// An operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Log index of its start.
+    /// The index of the log entry that started the operation.
     pub id: u64,
-    /// Whose servers.
     pub cluster: ClusterId,
-    /// What was asked for, in words.
+    /// A human-readable description of the request.
     pub wish: String,
-    /// Its jobs; those of a stage are done side by side.
+    /// The jobs. Those of one stage run in parallel.
     pub stages: Vec<Vec<Job>>,
-    /// Servers whose source may not change meanwhile: the others replicate through them.
+    /// Servers that the changed servers replicate through. Their source must not change during the operation.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub through: BTreeSet<ServerId>,
-    /// Servers that are taken out by it: their replicas come back when they do.
+    /// Servers that the operation drains. Their replicas are moved back when they return to service.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub drained: BTreeSet<ServerId>,
-    /// Each job counts for itself: what one server cannot do takes nothing back on the others.
+    /// Whether the jobs are independent: a failure on one server does not roll back the others.
     #[serde(default)]
     pub each: bool,
-    /// Why it began by itself; nothing where somebody asked.
+    /// The evidence for an automatic repair; empty if an operator requested the operation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agreed: Vec<Agreement>,
-    /// How many stages are done.
+    /// The number of finished stages.
     pub stage: usize,
-    /// How far it has got.
     pub course: Course,
-    /// Who asked.
+    /// The requester.
     pub by: String,
-    /// Node and term that last told of it.
+    /// The node and term of the leader that last updated the operation.
     pub owner: (u64, u64),
-    /// Its jobs as they ended; for the reader.
+    /// The results of the finished jobs.
     pub steps: Vec<StepRecord>,
-    /// Log time of its start.
+    /// The log time of the start.
     pub started_ms: u64,
-    /// Wall time of its start, for display.
+    /// The wall time of the start, for display.
     pub started_wall_ms: u64,
-    /// Log time of its end.
+    /// The log time of the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<u64>,
 }
 
 impl Operation {
-    /// The servers that it changes: no other operation does meanwhile.
+    /// Returns the servers that the operation changes. No other operation may change them meanwhile.
     pub fn holds(&self) -> impl Iterator<Item = &ServerId> {
         self.stages.iter().flatten().map(|job| &job.server)
     }
 
-    /// The server whose set of GTIDs it makes anew.
+    /// Returns the server whose GTID set the operation rebuilds, if any.
     pub fn rebuilds(&self) -> Option<&ServerId> {
         let job = self.stages.first()?.first()?;
         matches!(job.deed, Deed::Tend { chore: Chore::RebuildWithout { .. }, .. }).then_some(&job.server)
     }
 
-    /// Whether one of the two changes what the other changes or replicates through.
+    /// Returns a server that one of the two operations changes and the other changes or replicates through.
     pub fn collides(&self, other: &Self) -> Option<&ServerId> {
         let theirs: BTreeSet<&ServerId> = other.holds().chain(&other.through).collect();
         let ours = self.holds().find(|server| theirs.contains(server));
         ours.or_else(|| self.through.iter().find(|server| other.holds().any(|held| held == *server)))
     }
 
-    /// The jobs that may have been begun, the last first: what is taken back when it is given up.
+    /// Returns the stages that may have started, last first. A rollback undoes them in this order.
     pub fn begun(&self) -> impl Iterator<Item = &Vec<Job>> {
         self.stages.iter().take(self.stage + 1).rev()
     }

@@ -1,4 +1,4 @@
-//! Questions to the state.
+//! Read-only queries on the replicated state.
 
 use super::{
     operation::Operation,
@@ -44,27 +44,28 @@ impl State {
         })
     }
 
-    /// The cluster a server belongs to.
+    /// Returns the cluster that a server belongs to.
     pub fn cluster_of(&self, server: &ServerId) -> Option<&Cluster> {
         self.clusters.values().find(|c| c.members.contains_key(server))
     }
 
-    /// The member at an address, with its cluster.
+    /// Returns the member at an address, with its cluster.
     pub fn member_at(&self, address: &Address) -> Option<(&Cluster, &Member)> {
         self.clusters.values().find_map(|c| c.member_at(address).map(|m| (c, m)))
     }
 
-    /// The member at an address, or the only one whose host name begins so: a terminal shows names without what they all end in.
+    /// Returns the member at an address, or the only member that the address abbreviates. The CLI prints host
+    /// names without their common suffix, and accepts them in that form.
     pub fn member_called(&self, address: &Address) -> Option<(&Cluster, &Member)> {
-        let of = |cluster| move |member| (cluster, member);
+        let with_cluster = |cluster| move |member| (cluster, member);
         self.member_at(address).or_else(|| {
-            let all = self.clusters.values().flat_map(|c| c.members.values().map(of(c)));
-            let mut called = all.filter(|(_, member)| address.is_short_for(&member.address));
-            called.next().filter(|_| called.next().is_none())
+            let all = self.clusters.values().flat_map(|c| c.members.values().map(with_cluster(c)));
+            let mut matches = all.filter(|(_, member)| address.is_short_for(&member.address));
+            matches.next().filter(|_| matches.next().is_none())
         })
     }
 
-    /// What verdicts are judged about: the primary of a cluster at an epoch, by the rules of this state.
+    /// Returns the context in which verdicts on a cluster's primary are counted.
     pub fn question<'a>(&'a self, cluster: &'a ClusterId, epoch: u64, subject: &'a ServerId) -> Question<'a> {
         Question {
             voters: &self.voters,
@@ -76,24 +77,25 @@ impl State {
         }
     }
 
-    /// Operations of a cluster that have not ended.
+    /// Returns the operations of a cluster that have not ended.
     pub fn open_operations<'a>(&'a self, cluster: &'a ClusterId) -> impl Iterator<Item = &'a Operation> {
         self.operations.values().filter(move |o| &o.cluster == cluster && !o.course.ended())
     }
 
-    /// The standing order about a server.
+    /// Returns the rejoin task of a server, if it has one.
     pub fn order_of(&self, server: &ServerId) -> Option<&StandingOrder> {
         self.orders.values().find(|order| &order.target.server == server)
     }
 
-    /// The change of the primary that brought this epoch and left a server behind, by its record.
+    /// Returns the id of the recovery that started this epoch, if its record says that it left `server`
+    /// behind.
     pub fn left_behind_by(&self, cluster: &ClusterId, epoch: u64, server: &ServerId) -> Option<u64> {
         let mut ended = self.recoveries.values().rev().filter(|r| &r.cluster == cluster && !r.running());
-        let left = ended.find(|r| r.ending == Some(Ending::Succeeded) && r.epoch + 1 == epoch)?;
-        left.left_behind.iter().any(|(who, _)| who == server).then_some(left.id)
+        let recovery = ended.find(|r| r.ending == Some(Ending::Succeeded) && r.epoch + 1 == epoch)?;
+        recovery.left_behind.iter().any(|(listed, _)| listed == server).then_some(recovery.id)
     }
 
-    /// Finds a cluster by id, alias, or the address of a member; suggests near names otherwise.
+    /// Finds a cluster by id, by alias or by the address of a member. The refusal suggests similar names.
     pub fn find_cluster(&self, name: &str) -> Result<&Cluster, Refusal> {
         let by_name = self.clusters.values().find(|c| c.id.0 == name || c.alias.as_deref() == Some(name));
         let by_member = || name.parse().ok().and_then(|address| self.member_called(&address)).map(|(c, _)| c);
@@ -104,7 +106,7 @@ impl State {
         })
     }
 
-    /// Finds a member by server id or address; suggests near names otherwise.
+    /// Finds a member by server id or by address. The refusal suggests similar names.
     pub fn find_server(&self, name: &str) -> Result<(&Cluster, &Member), Refusal> {
         let id = ServerId(name.to_owned());
         let by_id = || self.clusters.values().find_map(|c| c.members.get(&id).map(|m| (c, m)));
@@ -159,39 +161,42 @@ impl State {
         let ignored = primary
             .and_then(|primary| policy.never_recover.iter().find(|filter| filter.matches_server(primary)));
         let why = match ignored {
-            Some(filter) => format!("`{}` in `never_recover` matches its primary", filter.text()),
+            Some(filter) => format!("`{}` in `never_recover` matches the primary", filter.text()),
             None if policy.failover_clusters.iter().any(|filter| filter.matches_cluster(primary, alias)) => {
                 return None;
             }
-            None => "no filter in `failover_clusters` matches it".to_owned(),
+            None => "no filter in `failover_clusters` matches the cluster".to_owned(),
         };
         Some(Refusal::RecoveriesDisabled { scope: "for this cluster".into(), by: "policy".into(), why })
     }
 
-    /// Datacenter of an address by policy: the full address first, then the host, then the longest pattern that it is like.
+    /// Returns the datacenter of an address. The policy is searched for the full address, then for the host,
+    /// then for the longest matching pattern. The fallback is the datacenter that the server reported.
     pub fn datacenter_of(&self, address: &Address) -> Option<String> {
-        let (all, whole) = (&self.policy.datacenters, address.to_string());
+        let (all, full_address) = (&self.policy.datacenters, address.to_string());
         let patterns = || {
             let patterns = all.iter().filter(|(key, _)| key.contains('*'));
-            let fit = patterns.filter(|(key, _)| is_like(&whole, key) || is_like(&address.host, key));
-            fit.max_by_key(|(key, _)| key.len()).map(|(_, name)| name)
+            let matching =
+                patterns.filter(|(key, _)| is_like(&full_address, key) || is_like(&address.host, key));
+            matching.max_by_key(|(key, _)| key.len()).map(|(_, name)| name)
         };
-        let said = || self.sites.get(&whole).map(|site| &site.datacenter);
-        all.get(&whole).or_else(|| all.get(&address.host)).or_else(patterns).or_else(said).cloned()
+        let reported = || self.sites.get(&full_address).map(|site| &site.datacenter);
+        all.get(&full_address).or_else(|| all.get(&address.host)).or_else(patterns).or_else(reported).cloned()
     }
 
-    /// Region of a datacenter by policy, else as its servers say.
+    /// Returns the region of a datacenter from the policy, or else as its servers reported it.
     pub fn region_of(&self, datacenter: &str) -> Option<&str> {
-        let said = || {
+        let reported = || {
             self.sites
                 .values()
                 .filter(|site| site.datacenter == datacenter)
                 .find_map(|site| site.region.as_ref())
         };
-        self.policy.regions.get(datacenter).or_else(said).map(String::as_str)
+        self.policy.regions.get(datacenter).or_else(reported).map(String::as_str)
     }
 
-    /// Why no automatic recovery of this cluster may start now, as far as switches, downtime and maintenance go.
+    /// Returns the refusal if a switch, a policy filter, maintenance or a downtime suspends the automatic
+    /// recoveries of a cluster.
     pub fn automatic_pause(&self, cluster: &Cluster) -> Option<Refusal> {
         let disabled = |switch: &Switch, scope: &str| Refusal::RecoveriesDisabled {
             scope: scope.into(),
@@ -224,9 +229,11 @@ impl State {
         })
     }
 
-    /// Why a start of this kind must wait for the holder of the slot. One that was given up and is only being undone gives
-    /// way to a failover, automatic or forced: its old primary may stay frozen for hours. Not to a switchover, which
-    /// needs a primary that is known to be open.
+    /// Returns the refusal if a running recovery or operation prevents a start of this kind.
+    ///
+    /// A recovery that is being rolled back yields to an automatic or forced failover, because its old
+    /// primary may stay frozen for hours. It does not yield to a switchover, which needs a primary that is
+    /// known to be writable.
     pub fn slot_refusal(&self, cluster: &Cluster, kind: Kind) -> Option<Refusal> {
         if kind == Kind::Switchover
             && let Some(operation) = self.open_operations(&cluster.id).next()
@@ -251,20 +258,19 @@ impl State {
         locked.find_map(|server| self.lock_refusal(cluster, server))
     }
 
-    /// The anti-flapping block that stands against a failover of this class, automatic or forced.
+    /// Returns the refusal if a cooldown (anti-flapping block) prevents an automatic or forced failover of
+    /// this class.
     pub fn block_refusal(&self, cluster: &Cluster, class: Class) -> Option<Refusal> {
         let now = self.log_time_ms;
-        let standing = self.blocks.values().find(|b| {
+        let active = self.blocks.values().find(|b| {
             b.cluster == cluster.id && b.class == class && b.lifted.is_none() && b.until_ms > now
         })?;
-        Some(Refusal::ClusterBlocked {
-            recovery: standing.recovery,
-            left_s: (standing.until_ms - now) / 1_000,
-        })
+        Some(Refusal::ClusterBlocked { recovery: active.recovery, left_s: (active.until_ms - now) / 1_000 })
     }
 
-    /// Why no recovery of this kind and class may start now, as far as blocks, back-off and breaker go. A forced failover is
-    /// held by the block, unless it is waived by name; back-off and breaker pace what starts by itself.
+    /// Returns the refusal if a rate limit prevents a recovery of this kind and class. The cooldown also
+    /// applies to a forced failover unless it is waived. The backoff and the circuit breaker apply only to
+    /// automatic failovers.
     pub fn rate_refusal(
         &self,
         cluster: &Cluster,
@@ -280,7 +286,8 @@ impl State {
         }
     }
 
-    /// Why no automatic recovery of this class may start now, as far as blocks, back-off and breaker go.
+    /// Returns the refusal if the cooldown, the backoff or the circuit breaker prevents an automatic recovery
+    /// of this class.
     pub fn automatic_rate(&self, cluster: &Cluster, class: Class) -> Option<Refusal> {
         let now = self.log_time_ms;
         if let Some(blocked) = self.block_refusal(cluster, class) {
@@ -300,15 +307,16 @@ impl State {
         })
     }
 
-    /// Whether a block stands on a cluster.
+    /// Returns whether a cluster is in a cooldown.
     pub fn blocked(&self, cluster: &ClusterId) -> bool {
         self.blocks
             .values()
             .any(|b| &b.cluster == cluster && b.lifted.is_none() && b.until_ms > self.log_time_ms)
     }
 
-    /// When something next expires, log time; a leader proposes a tick then. Back-off and breaker among it: log time only
-    /// moves with commands, and while nothing else happens they would hold the next attempt back for ever.
+    /// Returns the log time of the next expiry, at which the leader proposes a tick. The backoff and the
+    /// circuit breaker are included: log time advances only with commands, so in an idle group they would
+    /// otherwise never expire.
     pub fn next_expiry(&self) -> Option<u64> {
         let blocks = self.blocks.values().filter(|b| b.lifted.is_none()).map(|b| b.until_ms);
         let pauses = self.downtimes.values().chain(self.maintenance.values()).map(|p| p.until_ms);
@@ -347,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_found_by_its_name_as_a_terminal_shows_it() {
+    fn a_server_is_found_by_its_abbreviated_host_name() {
         let mut cluster = samples::cluster(Flavor::MySql, 3);
         let hosts = ["db1.dc1.example.com", "db2.dc1.example.com", "db1.dc2.example.com"];
         for (member, host) in cluster.members.values_mut().zip(hosts) {
@@ -359,8 +367,8 @@ mod tests {
         assert_eq!(found("db2:3306").as_deref(), Some(hosts[1]));
         assert_eq!(found("DB1.dc2:3306").as_deref(), Some(hosts[2]));
         assert_eq!(state.find_cluster("db2:3306").map(|c| c.members.len()), Ok(3));
-        for nobody in ["db1:3306", "db2:3307", "db:3306", "db2.dc1.example.com.:3306"] {
-            assert_eq!(found(nobody), None, "{nobody}");
+        for unknown in ["db1:3306", "db2:3307", "db:3306", "db2.dc1.example.com.:3306"] {
+            assert_eq!(found(unknown), None, "{unknown}");
         }
     }
 }

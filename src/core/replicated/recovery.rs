@@ -1,19 +1,19 @@
-//! The record of a recovery or a role-changing operation: why it was allowed, what was decided, what was done,
-//! how it ended.
+//! The record of a failover or switchover: its evidence, its decision, its steps and its result.
 //!
 //! ```text
 //!   Started ──► Decided ──► Intent ──► Published ──► ended: succeeded | failed
 //!      │           │
-//!      └───────────┴──► being undone ──► ended: cancelled   (undone as far as it can be; says what could not)
+//!      └───────────┴──► rolling back ──► ended: cancelled   (the reason lists what was not rolled back)
 //! ```
-//! *Being undone* is no phase: it is recorded beside it (`Undo`), so that a successor undoes on and never promotes, and
-//! so that a start of the primary class may supersede it. It ends when no fence of the old primary may land any more.
+//! The rollback is not a phase. It is recorded separately ([`Undo`]), so that a new leader continues it
+//! instead of promoting, and so that a new failover can supersede it. It ends when no fence of the old
+//! primary can take effect any more.
 //!
-//! *Decided* may be entered again: for the next candidate (`passed_over`), after a catch-up that failed, and from *Intent* once a candidate that could not be
-//! opened was seen closed, with nothing written there.
+//! `Decided` can be entered again: for the next candidate (`passed_over`), after a failed catch-up, and from
+//! `Intent` if the candidate could not be made writable and was confirmed read-only with no writes on it.
 //!
-//! These are the committed phases. Everything between two of them is re-derived from the servers when another leader
-//! resumes it: a step record helps the reader, and is never trusted by a resumption.
+//! Only these phases are committed. A new leader that resumes a recovery reads the servers to find out how
+//! far it got within a phase. Step records are for operators and are never trusted on resumption.
 
 mod special;
 
@@ -35,31 +35,30 @@ use crate::{
     },
 };
 
-/// What kind of role change this is.
+/// The kind of primary change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Automatic recovery of a dead primary.
+    /// An automatic failover.
     Failover,
-    /// The same, asked for by an operator.
+    /// A failover requested by an operator.
     Forced,
-    /// Planned change of a healthy primary.
+    /// A planned change of a healthy primary.
     Switchover,
 }
 
-/// Committed phase.
+/// The committed phase of a recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Side effects on receivers and on the old primary are allowed.
+    /// The recovery may stop the replicas' IO threads and fence the old primary.
     Started,
-    /// The candidate and the loss are fixed.
+    /// The candidate and the known data loss are recorded.
     Decided,
-    /// Point of no return: the candidate may be made writable.
+    /// The point of no return: the candidate may be made writable.
     Intent,
-    /// The new primary is the cluster's primary.
+    /// The candidate is recorded as the cluster's primary.
     Published,
-    /// Over.
     Ended,
 }
 
@@ -75,193 +74,187 @@ impl fmt::Display for Phase {
     }
 }
 
-/// How it ended.
+/// The result of a recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ending {
-    /// A new primary serves writes.
+    /// A new primary accepts writes.
     Succeeded,
-    /// It could not be finished; says what stands how.
+    /// The recovery could not be completed. Its reason describes the state of the servers.
     Failed,
-    /// Stopped before the point of no return and undone.
+    /// The recovery was aborted before the point of no return and rolled back.
     Cancelled,
 }
 
-/// A rule an operator waived, by name, in the command.
+/// A safety check that an operator explicitly waived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Waiver {
-    /// Start although a block stands.
+    /// Starts despite a cooldown.
     Block,
-    /// Start although recoveries are disabled, the server is in downtime or the cluster in maintenance.
+    /// Starts although recoveries are disabled, the primary is in downtime or the cluster is in maintenance.
     Disabled,
-    /// Start without a majority's verdict (the primary may be alive: it is fenced first, or the operation stops).
+    /// Starts without a quorum of verdicts. The primary may be alive, so it is fenced first, or else the
+    /// recovery stops.
     Verdict,
-    /// Accept the loss of transactions that are known or possible to be lost.
+    /// Accepts known or possible data loss.
     Loss,
-    /// Switch over although a prepared XA transaction exists on the primary. In the log from feature level 8 on.
+    /// Switches over although the primary has a prepared XA transaction. Logged from feature level 8 on.
     PreparedXa,
 }
 
-/// A recovery that was given up before its point of no return, while what it did is undone.
+/// The rollback of a recovery that was aborted before its point of no return.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
-    /// Why it was given up.
+    /// The reason for the abort.
     pub why: String,
-    /// A fence of the old primary was done, ended unknown, or was still under way: until the old sessions were seen gone
-    /// and the value was read again, nobody knows whether that server is read-only.
+    /// Whether a fence of the old primary succeeded, had an unknown outcome or was still running. If so, it
+    /// is unknown whether that server is read-only until the old sessions are confirmed gone and the setting
+    /// has been read again.
     pub fence_unknown: bool,
-    /// Log time at which it was given up.
+    /// The log time of the abort.
     pub since_ms: u64,
 }
 
-/// Someone whose receiver is stopped, so that it acknowledges nothing more to the old primary.
+/// A replica whose IO thread a recovery stops, so that it acknowledges no more writes of the old primary.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Revoked {
-    /// The replica.
     pub target: Target,
-    /// Channel from the old primary.
+    /// The replica's channel from the old primary.
     pub channel: String,
 }
 
-/// A candidate that was chosen, and passed over since: it did not apply in time what it had received.
+/// A candidate that was chosen and then replaced, because it did not apply its relay log in time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PassedOver {
-    /// Who.
     pub server: ServerId,
-    /// Why, in a sentence with numbers.
+    /// The reason, with the relevant numbers.
     pub why: String,
 }
 
-/// The second decision: the candidate, what it must hold, what is lost.
+/// The choice of a candidate, with the transactions that it must have and those that are lost.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Decision {
-    /// The candidate.
     pub candidate: Target,
-    /// Its channel from the old primary.
+    /// The candidate's channel from the old primary.
     pub channel: String,
-    /// What it must have applied before it is made writable.
+    /// The transactions that the candidate must have applied before it is made writable.
     pub must_hold: GtidSet,
-    /// Transactions known to be lost (held by nobody who was reached, or by a server that was passed over).
+    /// Transactions known to be lost: no reachable server has them, or only a server that was not chosen.
     pub lost: GtidSet,
-    /// Semi-sync acknowledgements the new primary waits for; `None` in asynchronous mode.
+    /// The number of semi-sync acknowledgements that the new primary waits for; `None` without semi-sync.
     pub semi_sync_acks: Option<u32>,
-    /// The cluster was protected by semi-sync and its new primary is not: why, in a sentence.
+    /// The reason why the new primary is not protected by semi-sync although the old one was.
     #[serde(default)]
     pub unprotected: Option<String>,
-    /// Who is pointed at the candidate before it is writable (k or more in semi-sync mode).
+    /// The replicas that are pointed at the candidate before it is writable. With semi-sync there are at
+    /// least `semi_sync_acks`.
     pub ackers: Vec<Revoked>,
-    /// Who is re-pointed afterwards.
+    /// The replicas that are pointed at the new primary afterwards.
     pub siblings: Vec<Revoked>,
-    /// Every member with the reason it was chosen or not.
+    /// Every member, with the reason why it was or was not chosen.
     pub considered: Vec<Considered>,
-    /// What must be done besides the ordinary steps.
+    /// Work that is needed in addition to the ordinary steps.
     #[serde(default, skip_serializing_if = "SpecialCases::is_empty")]
     pub special: SpecialCases,
 }
 
-/// One step as it ended, for the reader.
+/// The result of one step, as shown to operators.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StepRecord {
-    /// Action name.
+    /// The name of the action.
     pub step: String,
-    /// Address of the server.
+    /// The address of the server.
     pub server: String,
-    /// Executing node.
+    /// The node that ran the step.
     pub node: u64,
-    /// `done`, `refused` or `unknown`, with its sentence.
+    /// `done`, `refused` or `unknown`, followed by details.
     pub outcome: String,
-    /// Milliseconds since the recovery's start at the executing node.
+    /// Milliseconds since the start of the recovery, measured on the node that ran the step.
     pub at_ms: u64,
-    /// Duration, milliseconds.
     pub took_ms: u64,
 }
 
-/// Acknowledgement by a person.
+/// An operator's acknowledgement of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acknowledgement {
-    /// Who.
     pub by: String,
-    /// Why.
     pub comment: String,
-    /// Log time.
+    /// The log time of the acknowledgement.
     pub at_ms: u64,
 }
 
-/// The record.
+/// The record of a failover or switchover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// Log index of its start: strictly increasing, unique.
+    /// The index of the log entry that started the recovery.
     pub id: u64,
-    /// Whose.
     pub cluster: ClusterId,
-    /// What kind.
     pub kind: Kind,
-    /// Class of the problem; blocks are by cluster and class.
+    /// The class of the problem. A cooldown applies to one cluster and class.
     pub class: Class,
-    /// Code of the problem, `None` for a switchover.
+    /// The code of the problem; `None` for a switchover.
     pub code: Option<Code>,
-    /// Primary epoch it started from.
+    /// The primary epoch at the start.
     pub epoch: u64,
-    /// The old primary.
     pub old_primary: Target,
-    /// Who asked, for operators' ones.
+    /// The requester; `None` for an automatic failover.
     pub requested_by: Option<String>,
-    /// Rules waived by name.
     pub waived: Vec<Waiver>,
-    /// Candidate wished for by the operator.
+    /// The candidate that the operator requested.
     pub to: Option<ServerId>,
-    /// Whether writers may be killed (switchover).
+    /// Whether a switchover may kill sessions that are writing.
     pub kill_writers: bool,
-    /// The majority's verdicts.
+    /// The verdicts that formed the quorum.
     pub evidence: Vec<DatedVerdict>,
-    /// Whose receivers are stopped.
+    /// The replicas whose IO threads are stopped.
     pub revoked: Vec<Revoked>,
-    /// Semi-sync in force at the start: k and the ackers.
+    /// The semi-sync state at the start: the number of acknowledgements that a commit waits for, and the
+    /// semi-sync replicas.
     pub semi_sync: Option<(u32, Vec<ServerId>)>,
-    /// Node and term that proposed or took it over last.
+    /// The node and term of the leader that started the recovery or last took it over.
     pub owner: (u64, u64),
-    /// Whether a side effect is recorded; without it only its proposer executes it, within `start_within`.
+    /// Whether a side effect is recorded. Until then only the proposer may run the recovery, within
+    /// `start_within`.
     pub side_effects: bool,
-    /// Committed phase.
     pub phase: Phase,
-    /// The second decision.
     pub decision: Option<Decision>,
-    /// Steps, in the order they were recorded.
+    /// The finished steps, in the order in which they were recorded.
     pub steps: Vec<StepRecord>,
-    /// Log time of the start.
+    /// The log time of the start.
     pub started_ms: u64,
-    /// Wall time of the start, Unix milliseconds, for display.
+    /// The wall time of the start in Unix milliseconds, for display.
     pub started_wall_ms: u64,
-    /// How it ended.
+    /// `None` while the recovery is running.
     pub ending: Option<Ending>,
-    /// Why it ended so.
+    /// A description of the result.
     pub reason: String,
-    /// Log time of the end.
+    /// The log time of the end.
     pub ended_ms: Option<u64>,
-    /// Wall time of the end, Unix milliseconds, for display.
+    /// The wall time of the end in Unix milliseconds, for display.
     pub ended_wall_ms: Option<u64>,
-    /// Servers left behind at the end, with why.
+    /// The replicas that were not pointed at the new primary, each with the reason.
     pub left_behind: Vec<(ServerId, String)>,
-    /// Acknowledged by a person.
     pub acknowledged: Option<Acknowledgement>,
-    /// Given up and being undone, or undone.
+    /// Set once the recovery has been aborted.
     #[serde(default)]
     pub undo: Option<Undo>,
-    /// The recovery whose unfinished undoing this one took over: a fence of that one may still land.
+    /// The recovery whose unfinished rollback this one took over. A fence sent by that recovery may still
+    /// take effect.
     #[serde(default)]
     pub supersedes: Option<u64>,
-    /// Candidates that were passed over for the one that is decided on now; none of them is chosen again.
+    /// Earlier candidates of this recovery. None of them is chosen again.
     #[serde(default)]
     pub passed_over: Vec<PassedOver>,
-    /// The voters of whom its evidence had to have a majority: those of that moment, whoever votes now.
+    /// The voters at the time when the evidence was counted. The group may have changed since.
     #[serde(default)]
     pub voters: Vec<u64>,
 }
 
 impl Decision {
-    /// Whether nothing is given up by going from `before` to this one. Under semi-sync the new candidate holds all that
-    /// the first had to hold (P6); otherwise nothing more is lost.
+    /// Checks that replacing the decision `before` with this one loses no data. With semi-sync, the new
+    /// candidate must have everything that the previous one needed (P6). Without it, the known loss must not
+    /// grow.
     pub fn keeps(&self, before: &Self, semi_sync: bool) -> Result<(), String> {
         let missing = match semi_sync {
             true => before.must_hold.subtract(&self.must_hold),
@@ -270,7 +263,7 @@ impl Decision {
         match missing.is_empty() {
             true => Ok(()),
             false => Err(format!(
-                "{} does not hold {missing}, which {} had to hold",
+                "{} lacks {missing}, which the previous candidate {} was required to have",
                 self.candidate.address, before.candidate.address
             )),
         }
@@ -278,27 +271,26 @@ impl Decision {
 }
 
 impl Recovery {
-    /// Still running.
     pub fn running(&self) -> bool {
         self.phase != Phase::Ended
     }
 
-    /// Whether `node` drives it in `term`: it runs, and nobody has taken it over since.
+    /// Returns whether the recovery is running and `node` owns it in `term`.
     pub fn driven_by(&self, node: u64, term: u64) -> bool {
         self.running() && self.owner == (node, term)
     }
 
-    /// Given up, and not yet undone.
+    /// Returns whether the recovery was aborted and its rollback has not finished.
     pub fn undoing(&self) -> bool {
         self.running() && self.undo.is_some()
     }
 
-    /// Whether the old primary is shown as *fence unknown*.
+    /// Returns whether a rollback is running during which it is unknown whether the old primary is fenced.
     pub fn fence_unknown(&self) -> bool {
         self.running() && self.undo.as_ref().is_some_and(|undo| undo.fence_unknown)
     }
 
-    /// `running`, `succeeded`, `failed` or `cancelled`.
+    /// Returns `running`, `succeeded`, `failed` or `cancelled`.
     pub fn state_name(&self) -> &'static str {
         match self.ending {
             None => "running",

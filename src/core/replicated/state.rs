@@ -1,4 +1,4 @@
-//! The state itself.
+//! The state that every node builds by applying the log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -21,59 +21,59 @@ use crate::{
     },
 };
 
-/// Commands this build understands.
+/// The highest feature level that this build supports.
 pub const FEATURE_LEVEL: u32 = 8;
 
-/// Where every group begins, whatever build its nodes run: the same log must make the same state on all of them.
+/// The initial level of every group. It must not depend on the build, because the same log must produce the
+/// same state on all nodes.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 
-/// From this level on the group has an id, and a member that is bound anew takes its standing orders along.
+/// From this level on the group has an id, and a member's rejoin task follows a change of its identity or
+/// address.
 pub const MARKS_LEVEL: u32 = 2;
 
-/// From this level on sinks are told of what happens, and their cursors are kept.
+/// From this level on events are delivered to sinks, and the sinks' cursors are stored.
 pub const SINKS_LEVEL: u32 = 3;
 
 /// From this level on servers and clusters have tags.
 pub const TAGS_LEVEL: u32 = 5;
 
-/// From this level on recoveries can be observed only.
+/// From this level on observe mode is available.
 pub const OBSERVE_LEVEL: u32 = 5;
 
-/// From this level on servers can be asked where they stand.
+/// From this level on servers can be queried for their datacenter and region.
 pub const SITES_LEVEL: u32 = 6;
 
 /// From this level on clusters have a desired state and policy overrides, and stalled commits can start a failover.
 pub const DESIRED_STATE_LEVEL: u32 = 8;
 
-/// Names with their values; many have none.
+/// Tag names with their values. A tag without a value has an empty string.
 pub type Tags = BTreeMap<String, String>;
 
-/// Request ids remembered, newest last.
+/// The number of request ids that are kept for deduplication.
 pub const REQUESTS_KEPT: usize = 4_096;
 
-/// A block: no automatic recovery of this class on this cluster until it is over or acknowledged.
+/// A cooldown after a failover. It prevents further failovers of this class in the cluster until it expires
+/// or is acknowledged.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Block {
-    /// The completed recovery it came from.
+    /// The recovery that started the cooldown.
     pub recovery: u64,
-    /// Whose.
     pub cluster: ClusterId,
-    /// Of which class.
     pub class: Class,
-    /// Log time of its end.
+    /// The log time of the expiry.
     pub until_ms: u64,
-    /// Lifted before its end: by whom, why, when (log time).
+    /// The operator, the comment and the log time, if the cooldown was lifted early.
     pub lifted: Option<(String, String, u64)>,
 }
 
-/// A promotion rule with its end.
+/// A promotion rule that an operator set for a server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Rule {
-    /// The rule.
     pub rule: PromotionRule,
-    /// Who set it.
+    /// The operator who set the rule.
     pub by: String,
-    /// Log time of its end; `None`: none.
+    /// The log time of the expiry, if there is one.
     pub until_ms: Option<u64>,
 }
 
@@ -91,59 +91,54 @@ pub struct ServerLock {
 pub struct State {
     /// Commands up to this level may be proposed.
     pub feature_level: u32,
-    /// The group's own id, which the marks on its clusters bear ([`crate::model::claim`]): two groups may have one name.
+    /// The group's unique id, which is written into the ownership markers of its clusters
+    /// ([`crate::model::claim`]). The group's name cannot serve, because two groups may share one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_id: Option<String>,
-    /// Log time in milliseconds; never goes back.
+    /// The log time in milliseconds. It never decreases.
     pub log_time_ms: u64,
-    /// Voters of the group with the incarnation each is bound to, as the membership entries of the same log say.
+    /// The voters and their incarnations, from the membership entries of the log.
     pub voters: BTreeMap<u64, String>,
-    /// Automatic recoveries of all clusters.
+    /// The group-wide switch for automatic recoveries.
     pub recoveries_switch: Switch,
-    /// Policy.
     pub policy: Policy,
-    /// Counts its changes.
+    /// The number that is incremented with every policy change.
     pub policy_version: u64,
-    /// Clusters.
     pub clusters: BTreeMap<ClusterId, Cluster>,
-    /// Recoveries and operations, by id.
+    /// Failovers and switchovers, by id.
     pub recoveries: BTreeMap<u64, Recovery>,
-    /// Operations that change no role, by id.
+    /// Operations that do not change a primary, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub operations: BTreeMap<u64, Operation>,
-    /// Standing orders, by id.
+    /// Rejoin tasks, by id.
     pub orders: BTreeMap<u64, StandingOrder>,
-    /// Blocks, by the recovery they came from.
+    /// Cooldowns, by the id of the recovery that started them.
     pub blocks: BTreeMap<u64, Block>,
-    /// Downtimes, by server.
     pub downtimes: BTreeMap<ServerId, Pause>,
-    /// Maintenance, by cluster.
     pub maintenance: BTreeMap<ClusterId, Pause>,
-    /// Promotion rules, by server.
+    /// Promotion rules.
     pub rules: BTreeMap<ServerId, Rule>,
-    /// Newest verdict of each node on each cluster.
+    /// The newest verdict of each node on each cluster.
     pub verdicts: BTreeMap<ClusterId, BTreeMap<u64, Verdict>>,
     /// Outcomes by request id, for deduplication.
     pub requests: BTreeMap<String, Outcome>,
     /// Request ids in order of arrival.
     pub request_order: VecDeque<String>,
-    /// The audit trail, oldest first.
+    /// The audit log, oldest entry first.
     pub audit: VecDeque<AuditEntry>,
-    /// Log times of automatic starts within the breaker's window.
+    /// The log times at which automatic failovers started, within the circuit breaker's window.
     pub starts: VecDeque<u64>,
-    /// The last event that each sink was told of, by its name in policy.
+    /// The last event that each sink has handled, by the sink's name in policy.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cursors: BTreeMap<String, EventId>,
-    /// What people and scripts noted about servers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<ServerId, Tags>,
-    /// And about clusters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_tags: BTreeMap<ClusterId, Tags>,
-    /// Failures that were only observed, by id.
+    /// Failures seen in observe mode, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub observations: BTreeMap<u64, Observation>,
-    /// Where servers said that they stand, by `HOST:PORT`.
+    /// The datacenter and region that each server reported, by `HOST:PORT`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sites: BTreeMap<String, Site>,
     /// The policy of each cluster that overrides keys of the group's. Read it through [`State::policy_of`].
@@ -203,15 +198,16 @@ impl State {
         Sha256::digest(bytes).iter().take(16).map(|b| format!("{b:02x}")).collect()
     }
 
-    /// Gives the group its id, once. It rests on the random names of its nodes' data directories, and on the moment.
+    /// Assigns the group's id, unless it has one. The id is derived from the voters' random incarnations, the
+    /// log index and the wall time.
     pub(super) fn name_group(&mut self, index: u64, wall_ms: u64) {
         if self.group_id.is_none() && self.feature_level >= MARKS_LEVEL {
-            let seed = serde_json::to_vec(&(&self.voters, index, wall_ms)).expect("plain values serialise");
+            let seed = serde_json::to_vec(&(&self.voters, index, wall_ms)).expect("the seed is serializable");
             self.group_id = Some(Sha256::digest(seed).iter().take(8).map(|b| format!("{b:02x}")).collect());
         }
     }
 
-    /// Tells the state who votes, from a membership entry of the log.
+    /// Sets the voters from a membership entry of the log, and drops the verdicts of all other nodes.
     pub fn set_voters(&mut self, voters: BTreeMap<u64, String>) {
         let ids: BTreeSet<u64> = voters.keys().copied().collect();
         for verdicts in self.verdicts.values_mut() {

@@ -1,4 +1,4 @@
-//! Whose a cluster is, by the marks on its primary: this group's, nobody's yet, or another's that took it over.
+//! Determines which group manages a cluster, from the ownership markers on its primary.
 
 use super::Member;
 use crate::model::{
@@ -6,18 +6,18 @@ use crate::model::{
     server::{Alliance, ClusterId},
 };
 
-/// What the marks say.
+/// The owner of a cluster according to the markers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Care {
-    /// Marked as this group's. Others' marks beside it came by replication, or with a backup.
+    /// This group's marker is present. Any other markers arrived by replication or with a backup.
     Own,
-    /// This group's mark is missing, and nobody else's is there.
+    /// Neither this group's marker nor another group's is present.
     Unmarked,
-    /// Another group's mark stands where this group's should.
+    /// This group's marker is missing and another group's is present.
     Anothers(Claim),
 }
 
-/// Reads them.
+/// Returns the ownership that `claims` show for a cluster of `group`.
 pub fn of(group: &str, cluster: &ClusterId, claims: &[Claim]) -> Care {
     if claims.iter().any(|claim| claim.group == group && claim.cluster == *cluster) {
         return Care::Own;
@@ -27,7 +27,7 @@ pub fn of(group: &str, cluster: &ClusterId, claims: &[Claim]) -> Care {
         .map_or(Care::Unmarked, |other| Care::Anothers(other.clone()))
 }
 
-/// Marks of other groups than `group`, and sessions of any.
+/// Returns the claims that are not from `group`: other groups' markers, and claims derived from sessions.
 pub fn others<'a>(group: &'a str, claims: &'a [Claim]) -> impl Iterator<Item = &'a Claim> {
     claims.iter().filter(move |claim| claim.group != group)
 }
@@ -35,8 +35,8 @@ pub fn others<'a>(group: &'a str, claims: &'a [Claim]) -> impl Iterator<Item = &
 /// Returns why recoveries are disabled for a cluster whose primary belongs to Group Replication or Galera.
 pub fn left_to(alliance: &Alliance, primary: &Member) -> String {
     format!(
-        "{} is a member of {alliance}, which elects by itself: a replica behind it is not promoted against it. When that member \
-         is gone, point the replicas at another one",
+        "{} is a member of {alliance}, which elects its own primary, so Quorate does not promote its \
+         replicas. If that member fails, point the replicas at another member",
         primary.address
     )
 }
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_anothers_only_where_its_own_mark_is_gone() {
+    fn a_cluster_belongs_to_another_group_only_if_our_marker_is_missing() {
         let (ours, theirs) = (mark("aa", "c-1"), mark("bb", "c-9"));
         let care = |claims: &[Claim]| of("aa", &ours.cluster, claims);
         assert_eq!(care(&[]), Care::Unmarked);
@@ -60,7 +60,7 @@ mod tests {
             "it replicates from another group's cluster"
         );
         assert_eq!(care(std::slice::from_ref(&theirs)), Care::Anothers(theirs.clone()));
-        // The same group knew it under another name once: forgotten, and discovered again.
+        // This group's marker for another cluster id: the cluster was forgotten and discovered again.
         assert_eq!(care(&[mark("aa", "c-0")]), Care::Unmarked);
     }
 }

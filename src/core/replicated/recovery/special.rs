@@ -1,5 +1,5 @@
-//! What a promotion must do besides its ordinary steps. It is part of the decision, so that the next leader can finish or
-//! undo it. All of it is empty in an ordinary failover, and below feature level 8.
+//! Work that a promotion needs in addition to its ordinary steps. It is part of the decision, so that the
+//! next leader can finish it or roll it back. It is empty in an ordinary failover and below feature level 8.
 
 use std::fmt;
 
@@ -45,7 +45,7 @@ pub struct CatchUp {
     /// The delay, in seconds, that the donor's channel gets back after it was changed to apply its relay log. `None` if the
     /// channel need not be changed.
     pub restore_delay_s: Option<u64>,
-    /// The reason why the catch-up was given up. Its donor is not tried again.
+    /// The reason why the catch-up was abandoned. Its donor is not tried again.
     pub abandoned: Option<String>,
 }
 
@@ -91,7 +91,7 @@ impl Decision {
         restore.into_iter().chain(skip).collect()
     }
 
-    /// Returns whether this decision replaces `before` because the catch-up of `before` was given up.
+    /// Returns whether this decision replaces `before` because the catch-up of `before` was abandoned.
     pub fn abandons_catch_up_of(&self, before: &Self) -> bool {
         let index = before.special.catch_ups.len().saturating_sub(1);
         let same = self.special.catch_ups.get(index).filter(|_| before.catch_up().is_some());
@@ -105,13 +105,14 @@ impl fmt::Display for CatchUp {
         if let Some(delay_s) = self.restore_delay_s.filter(|delay_s| *delay_s > 0) {
             write!(
                 f,
-                ", which applies its whole relay log for that and then gets its delay of {delay_s} s back"
+                ", which first applies its whole relay log (its delay of {delay_s} s is restored \
+                 afterwards)"
             )?;
         }
         if !self.skipped.is_empty() {
             write!(
                 f,
-                "; the errant transactions {} of {} are recorded as empty ones and not copied",
+                "; the errant transactions {} of {} are not copied but committed as empty transactions",
                 self.skipped, self.donor.address
             )?;
         }
