@@ -6,11 +6,16 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{
-    audit::AuditEntry, command::Outcome, observation::Observation, operation::Operation, recovery::Recovery,
+    audit::AuditEntry,
+    command::Outcome,
+    observation::Observation,
+    operation::{Course, Operation},
+    recovery::Recovery,
 };
 use crate::{
     core::{
         analysis::{Class, Verdict},
+        refusal::Refusal,
         structure::{Cluster, Pause, Switch, orders::StandingOrder},
     },
     model::{
@@ -192,10 +197,40 @@ impl Default for State {
 }
 
 impl State {
-    /// A hash of all of it: equal on all nodes that applied the same entries.
+    /// Returns a hash that is equal on all nodes that applied the same entries.
+    ///
+    /// The hash leaves out the sentences that `apply` writes. Their wording depends on the version that applied each entry, and
+    /// nodes are upgraded at different log indexes, so the sentences can differ long after an upgrade.
     pub fn hash(&self) -> String {
-        let bytes = serde_json::to_vec(self).expect("the state holds only values that serialise");
+        let bytes = serde_json::to_vec(&self.without_sentences()).expect("the state is serializable");
         Sha256::digest(bytes).iter().take(16).map(|b| format!("{b:02x}")).collect()
+    }
+
+    /// Returns whether [`Self::hash`] can be compared with the hashes of the other nodes. Below feature level 8 the group may
+    /// contain older nodes, whose hash includes the sentences.
+    pub fn has_comparable_hash(&self) -> bool {
+        self.feature_level >= DESIRED_STATE_LEVEL
+    }
+
+    /// Returns a copy without the text that `apply` may have worded. Stored refusals are reduced to their stable reason.
+    fn without_sentences(&self) -> Self {
+        let mut state = self.clone();
+        state.audit.iter_mut().for_each(|entry| entry.text.clear());
+        state.recoveries.values_mut().for_each(|recovery| recovery.reason.clear());
+        for operation in state.operations.values_mut() {
+            match &mut operation.course {
+                Course::Undoing { why } | Course::Undone { why } | Course::Unfinished { why, .. } => {
+                    why.clear()
+                }
+                Course::Running | Course::Done => {}
+            }
+        }
+        for outcome in state.requests.values_mut() {
+            if let Outcome::Refused(refusal) = outcome {
+                *refusal = Refusal::Invalid(refusal.reason().to_owned());
+            }
+        }
+        state
     }
 
     /// Assigns the group's id, unless it has one. The id is derived from the voters' random incarnations, the
@@ -214,5 +249,37 @@ impl State {
             verdicts.retain(|node, _| ids.contains(node));
         }
         self.voters = voters;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::replicated::{Change, Command, EventKind};
+
+    /// Returns a state with one event and one stored refusal, both worded as `text`.
+    fn state_with(kind: EventKind, text: &str) -> State {
+        let mut state = State::default();
+        let change = Change::Note { kind, cluster: None, server: None, text: text.into() };
+        state.apply(
+            1,
+            &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
+        );
+        state.requests.insert("r".into(), Outcome::Refused(Refusal::Invalid(text.into())));
+        state
+    }
+
+    #[test]
+    fn the_hash_ignores_wording_but_not_decisions() {
+        let hash = state_with(EventKind::Alert, "old wording").hash();
+        assert_eq!(state_with(EventKind::Alert, "new wording").hash(), hash);
+        assert_ne!(state_with(EventKind::Group, "old wording").hash(), hash);
+        for outcome in
+            [Outcome::Refused(Refusal::OnlyObserves), Outcome::Done { id: 1, acknowledged: vec![] }]
+        {
+            let mut state = state_with(EventKind::Alert, "old wording");
+            state.requests.insert("r".into(), outcome);
+            assert_ne!(state.hash(), hash);
+        }
     }
 }
