@@ -1,4 +1,4 @@
-//! What a decision and a takeover must satisfy, whoever proposes them.
+//! The checks that every promotion decision and every takeover must pass.
 
 use super::members::unknown;
 use crate::{
@@ -16,7 +16,8 @@ use crate::{
 };
 
 impl State {
-    /// Everybody whom a decision names is a member, and the candidate is a usable one, other than the old primary.
+    /// Checks that every server in a decision is a member, and that the candidate is in service and is not
+    /// the old primary.
     pub(super) fn check_decision(
         &self,
         cluster: &ClusterId,
@@ -25,23 +26,26 @@ impl State {
     ) -> Result<(), Refusal> {
         let cluster = self.clusters.get(cluster).ok_or_else(|| unknown("cluster", &cluster.0))?;
         let others = decision.ackers.iter().chain(&decision.siblings).map(|other| &other.target.server);
-        let stranger = others.chain([&decision.candidate.server]).find(|s| !cluster.members.contains_key(*s));
-        if let Some(stranger) = stranger {
-            return Err(Refusal::Invalid(format!("{stranger} is no member of this cluster")));
+        let non_member =
+            others.chain([&decision.candidate.server]).find(|s| !cluster.members.contains_key(*s));
+        if let Some(non_member) = non_member {
+            return Err(Refusal::Invalid(format!("{non_member} is not a member of this cluster")));
         }
         if &decision.candidate.server == old_primary {
             return Err(Refusal::Invalid("the candidate is the old primary".into()));
         }
-        // P11: a changed server is no candidate until a person confirms it; nor is one that was set aside.
+        // P11: a server whose identity changed is not a candidate until an operator confirms it. Nor is a
+        // quarantined or replaced one.
         match cluster.members[&decision.candidate.server].state {
             MemberState::Normal => Ok(()),
             _ if planted(Mistake::ChangedServerPromoted) => Ok(()),
-            ref aside => Err(Refusal::Invalid(format!("the candidate is not in service: {aside:?}"))),
+            ref state => Err(Refusal::Invalid(format!("the candidate is not in service: {state:?}"))),
         }
     }
 
-    /// Before its first side effect is recorded, a recovery goes on only with fresh verdicts of a majority; without any
-    /// it may still be taken over, to be cancelled (P4).
+    /// Checks the evidence of a takeover. Until its first side effect is recorded, a failover continues only
+    /// with fresh verdicts from a majority. A takeover without any evidence is allowed, so that the new
+    /// leader can cancel the failover (P4).
     pub(super) fn check_takeover(
         &self,
         recovery: &Recovery,
@@ -57,7 +61,10 @@ impl State {
         let agreed = agreement::agree(&question, evidence)?;
         match agreed.class == recovery.class {
             true => Ok(()),
-            false => Err(Refusal::Invalid(format!("the voters agree on class {}", agreed.class))),
+            false => Err(Refusal::Invalid(format!(
+                "the voters agree on a different problem class: {}",
+                agreed.class
+            ))),
         }
     }
 }

@@ -77,14 +77,15 @@ impl State {
             let mut desired = cluster.desired.clone();
             follow_command(&mut desired, cluster, operation);
             cluster.desired = desired;
-            let opens = |job: &Job| {
+            let makes_writable = |job: &Job| {
                 cluster.primary.as_ref() == Some(&job.server)
                     && matches!(job.deed, Deed::Tend { chore: Chore::ReadOnly { on: false }, .. })
             };
             // The operation may have failed on that server, if it was an automatic repair.
             let has_failed = operation.steps.iter().any(|step| !step.outcome.starts_with("done"));
-            if let Some(run) =
-                cluster.primary_run().filter(|_| operation.stages.iter().flatten().any(opens) && !has_failed)
+            if let Some(run) = cluster
+                .primary_run()
+                .filter(|_| operation.stages.iter().flatten().any(makes_writable) && !has_failed)
             {
                 cluster.starts.primary = Some(PrimaryRun { mode: WriteMode::Writable, ..run });
             }
@@ -113,7 +114,7 @@ impl State {
     ) -> Result<Done, Refusal> {
         let cluster = self.cluster_mut(id)?;
         if cluster.desired != *before {
-            return Err(Refusal::Invalid("the desired state changed in the meantime".into()));
+            return Err(Refusal::Invalid("the desired state was changed concurrently; try again".into()));
         }
         cluster.desired = after.clone();
         if !why.is_empty() {

@@ -1,15 +1,15 @@
-//! What holds after each command, whatever it asked for: checked in release too. What is broken here is this program, never its
-//! input, and a node that went on would act by a state that no rule describes.
+//! Invariants that hold after every command. They are checked in release builds too: a violation is a bug in
+//! Quorate, never bad input, and a node that continued would act on an undefined state.
 
 use super::Context;
 use crate::{core::replicated::State, model::server::ClusterId};
 
 impl State {
-    /// Checks the clusters that the command touched: each change of one stands in the audit trail.
+    /// Checks the clusters that the command changed. They are found through the events that it recorded.
     pub(super) fn assert_sound(&self, context: &Context<'_>, log_time_before: u64) {
-        assert!(self.log_time_ms >= log_time_before, "log time went back in entry {}", context.index);
-        let told = self.audit.iter().rev().take(context.part as usize);
-        for cluster in told.filter_map(|entry| entry.cluster.as_ref()) {
+        assert!(self.log_time_ms >= log_time_before, "log time decreased in entry {}", context.index);
+        let new_events = self.audit.iter().rev().take(context.part as usize);
+        for cluster in new_events.filter_map(|entry| entry.cluster.as_ref()) {
             self.assert_cluster(cluster);
         }
     }
@@ -19,12 +19,15 @@ impl State {
         if let Some(slot) = cluster.slot {
             let holder = self.recoveries.get(&slot);
             let is_held = holder.is_some_and(|recovery| recovery.running() && recovery.cluster == *id);
-            assert!(is_held, "the slot of cluster {id} names recovery {slot}, which does not run there");
+            assert!(
+                is_held,
+                "the recovery lock of cluster {id} is held by recovery {slot}, which is not running there"
+            );
         }
         if let Some(primary) = &cluster.primary {
             assert!(
                 cluster.members.contains_key(primary),
-                "the primary of cluster {id}, {primary}, is no member"
+                "primary {primary} of cluster {id} is not a member"
             );
         }
     }

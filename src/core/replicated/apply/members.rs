@@ -1,4 +1,4 @@
-//! Clusters and members: adoption, change, removal.
+//! Adds, changes and removes clusters and members.
 
 use super::{Context, Done};
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
     model::server::{ClusterId, Flavor, ServerId},
 };
 
-/// What a discovery wants taken under care (`Change::AdoptCluster`).
+/// The discovered cluster that `Change::AdoptCluster` adds.
 pub(super) struct Adoption<'a> {
     pub(super) alias: &'a Option<String>,
     pub(super) flavor: Flavor,
@@ -27,9 +27,9 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         id: &ClusterId,
-        wish: &Adoption<'_>,
+        adoption: &Adoption<'_>,
     ) -> Result<Done, Refusal> {
-        let &Adoption { alias, flavor, primary, members, durability } = wish;
+        let &Adoption { alias, flavor, primary, members, durability } = adoption;
         if self.clusters.contains_key(id) {
             return Err(exists("cluster", &id.0, None));
         }
@@ -62,10 +62,10 @@ impl State {
             ..Cluster::new(id.clone(), flavor)
         };
         let text = format!(
-            "adopted cluster {} with {} members, primary {}, {durability}",
+            "discovered cluster {} with {} members, primary {}, {durability}",
             cluster.name(),
             members.len(),
-            cluster.primary_member().map(|m| m.address.to_string()).unwrap_or_else(|| "unclear".into())
+            cluster.primary_member().map(|m| m.address.to_string()).unwrap_or_else(|| "unknown".into())
         );
         self.clusters.insert(id.clone(), cluster);
         self.name_group(context.index, context.command.wall_ms);
@@ -108,7 +108,7 @@ impl State {
         Ok(Done::default())
     }
 
-    /// Whoever carries out an order looks for the server as it is bound now.
+    /// Updates the rejoin tasks of these members to their new identity and address.
     fn bind_orders(&mut self, members: &[Member]) {
         if self.feature_level < MARKS_LEVEL {
             return;
@@ -131,7 +131,7 @@ impl State {
         let cluster = self.cluster_checked(id, generation)?;
         if cluster.primary.is_some() {
             return Err(Refusal::Invalid(
-                "the cluster has a primary; only a recovery or a switchover changes it".into(),
+                "the cluster already has a primary; only a failover or a switchover can change it".into(),
             ));
         }
         let Some(member) = cluster.members.get(primary) else {
@@ -148,8 +148,9 @@ impl State {
         Ok(Done::default())
     }
 
-    /// Only where there was a primary, nothing holds the slot, and the new one is in service. What was judged of the old
-    /// primary falls with its epoch.
+    /// Records a primary that was promoted outside Quorate. The cluster must have a primary and no running
+    /// recovery, and the new primary must be in service. The new epoch invalidates all verdicts on the old
+    /// primary.
     pub(super) fn follow_primary(
         &mut self,
         context: &mut Context<'_>,
@@ -163,7 +164,9 @@ impl State {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
         }
         if cluster.primary.is_none() || cluster.primary.as_ref() == Some(primary) {
-            return Err(Refusal::Invalid("the primary of the record is none, or the same".into()));
+            return Err(Refusal::Invalid(
+                "the cluster has no recorded primary, or this server is already the primary".into(),
+            ));
         }
         let Some(member) = cluster.members.get(primary) else {
             return Err(unknown("server", &primary.0));
@@ -182,7 +185,7 @@ impl State {
             member.source = None;
             member.channels = 0;
         }
-        // A standing order never stands against a primary.
+        // The primary must never have a rejoin task, which would fence it.
         self.orders.retain(|_, order| &order.target.server != primary);
         self.audit(context, EventKind::Alert, Some(id), Some(address), None, why.to_owned());
         Ok(Done::default())
@@ -219,7 +222,7 @@ impl State {
         self.tags.remove(server);
         self.confirmed.remove(server);
         let address = member.address.to_string();
-        let text = format!("forgot {address}");
+        let text = format!("removed {address} from the cluster");
         self.audit(context, EventKind::Forgotten, Some(id), Some(address), None, text);
         Ok(Done::default())
     }
@@ -233,7 +236,7 @@ impl State {
         if let Some(slot) = cluster.slot {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
         }
-        let text = format!("forgot cluster {} and its {} members", cluster.name(), cluster.members.len());
+        let text = format!("removed cluster {} and its {} members", cluster.name(), cluster.members.len());
         let servers: Vec<ServerId> = cluster.members.keys().cloned().collect();
         self.clusters.remove(id);
         self.orders.retain(|_, order| &order.cluster != id);
@@ -262,8 +265,8 @@ impl State {
         self.check_alias(alias, Some(id))?;
         self.cluster_mut(id)?.alias = alias.clone();
         let text = match alias {
-            Some(alias) => format!("cluster {id} is called {alias}"),
-            None => format!("cluster {id} has no alias any more"),
+            Some(alias) => format!("cluster {id} now has the alias {alias}"),
+            None => format!("the alias of cluster {id} was removed"),
         };
         self.audit(context, EventKind::Policy, Some(id), None, None, text);
         Ok(Done::default())
@@ -324,12 +327,12 @@ impl State {
 
     fn check_alias(&self, alias: &Option<String>, own: Option<&ClusterId>) -> Result<(), Refusal> {
         let Some(alias) = alias else { return Ok(()) };
-        let fits = !alias.is_empty()
+        let is_valid = !alias.is_empty()
             && alias.len() <= 64
             && alias.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
-        if !fits {
+        if !is_valid {
             return Err(Refusal::Invalid(format!(
-                "`{alias}` is no alias: use 1 to 64 letters, digits, `-`, `_` or `.`"
+                "`{alias}` is not a valid alias: use 1 to 64 letters, digits, `-`, `_` or `.`"
             )));
         }
         let taken = self
@@ -343,8 +346,8 @@ impl State {
     }
 }
 
-/// Whether a member's state outlasts what a discovery says: it may set a member aside, and only a person, a rejoin or a
-/// promotion takes it back.
+/// Returns whether a member's recorded state takes precedence over the state from a discovery. A discovery
+/// can take a member out of service, but only an operator, a rejoin or a promotion returns it to service.
 fn sets_aside(known: &MemberState, seen: &MemberState) -> bool {
     match known {
         MemberState::Normal => false,
@@ -355,7 +358,7 @@ fn sets_aside(known: &MemberState, seen: &MemberState) -> bool {
 
 fn check_id(server: &ServerId) -> Result<(), Refusal> {
     match server.0.is_empty() || server.0.len() > 64 {
-        true => Err(Refusal::Invalid(format!("`{server}` is no server id"))),
+        true => Err(Refusal::Invalid(format!("`{server}` is not a valid server id"))),
         false => Ok(()),
     }
 }
@@ -379,16 +382,17 @@ mod tests {
         model::server::Flavor,
     };
 
-    /// Member 1 was replaced and is bound anew, with another network card.
+    /// Returns the state after replaced member 1 was recorded with a new `server_uid`, as after a change of
+    /// network card.
     fn bound_anew(feature_level: u32) -> State {
         let cluster = samples::cluster(Flavor::MariaDb, 2);
         let (id, mut member) = (cluster.id.clone(), samples::member(Flavor::MariaDb, 1));
-        // As the first release wrote it: later ones have more fields.
+        // The task is in the format of the first release, which had fewer fields.
         let order = serde_json::json!({
             "id": 7, "cluster": id, "target": member.target(), "epoch": 1, "recovery": 6, "semi_sync": false,
             "stage": OrderStage::Waiting, "since_ms": 0,
         });
-        let order: StandingOrder = serde_json::from_value(order).expect("an order");
+        let order: StandingOrder = serde_json::from_value(order).expect("a valid rejoin task");
         let mut state = State { feature_level, ..State::default() };
         state.clusters.insert(id.clone(), cluster);
         state.orders.insert(7, order);
@@ -402,11 +406,11 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_bound_anew_is_fenced_as_what_it_is_now() {
+    fn a_rejoin_task_follows_an_identity_change() {
         let state = bound_anew(2);
         assert_eq!(state.orders[&7].target.identity.server_uid.as_deref(), Some("another"));
         assert!(state.group_id.is_some());
-        // What the first release made of the same command.
+        // At level 1 the result must match that of the first release.
         let state = bound_anew(1);
         assert_eq!((state.orders[&7].target.identity.server_uid.clone(), state.group_id), (None, None));
     }

@@ -1,4 +1,4 @@
-//! Failures that are only observed.
+//! Observe mode, in which failures are recorded but not repaired.
 
 use super::{Context, Done, members::unknown};
 use crate::{
@@ -15,13 +15,13 @@ use crate::{
 };
 
 impl State {
-    /// Whether a cluster is only observed.
+    /// Returns whether a cluster is in observe mode.
     pub fn is_observed(&self, cluster: &Cluster) -> bool {
-        let only = |switch: &Switch| !switch.enabled && switch.observe;
-        only(&self.recoveries_switch) || only(&cluster.recoveries)
+        let observes = |switch: &Switch| !switch.enabled && switch.observe;
+        observes(&self.recoveries_switch) || observes(&cluster.recoveries)
     }
 
-    /// What is seen of a cluster's primary, and not settled yet.
+    /// Returns the cluster's observed failure that has no outcome yet, if there is one.
     pub fn open_observation(&self, cluster: &ClusterId) -> Option<&Observation> {
         self.observations.values().find(|known| known.seen.cluster == *cluster && known.outcome.is_none())
     }
@@ -37,7 +37,7 @@ impl State {
             Some(id) => self.cluster_mut(id)?.recoveries.observe = true,
             None => self.recoveries_switch.observe = true,
         }
-        let text = "what would be done is recorded, and not done: `quorate observations`".to_owned();
+        let text = "failovers are recorded but not run; list them with `quorate observations`".to_owned();
         self.audit(context, EventKind::Switched, id, None, None, text);
         Ok(done)
     }
@@ -55,11 +55,11 @@ impl State {
         if let Some(known) = self.open_observation(&seen.cluster) {
             return Ok(Done { id: Some(known.id), ..Done::default() });
         }
-        let would = match &seen.candidate {
+        let plan = match &seen.candidate {
             Some(candidate) => format!("would have promoted {candidate}"),
-            None => format!("would have promoted nobody: {}", seen.why),
+            None => format!("no server could have been promoted: {}", seen.why),
         };
-        let text = format!("{} of {}: only observed; {would}", seen.code, seen.old_primary);
+        let text = format!("{} on {} (observe mode, no action taken); {plan}", seen.code, seen.old_primary);
         let (id, server) = (context.index, Some(seen.old_primary.clone()));
         self.observations.insert(
             id,
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_observed_is_recorded_once_and_nothing_is_done() {
+    fn observe_mode_records_a_failure_once_and_changes_no_server() {
         let cluster = samples::cluster(Flavor::MySql, 3);
         let (id, epoch) = (cluster.id.clone(), cluster.epoch);
         let mut state = State { feature_level: FEATURE_LEVEL, ..State::default() };
@@ -132,7 +132,7 @@ mod tests {
         assert!(
             state.is_observed(&state.clusters[&id]) && state.automatic_pause(&state.clusters[&id]).is_some()
         );
-        // Somebody else is about to promote it: it is not closed.
+        // Another tool may be promoting this server, so it must not be made read-only.
         let (server, why) = (samples::id(2), "takes writes".to_owned());
         let order = Change::IssueOrder { cluster: id.clone(), epoch, server, cause: Cause::Writable, why };
         assert!(matches!(apply(&mut state, 2, order), Answer::Refused(_)));
@@ -154,7 +154,7 @@ mod tests {
         let end = Change::EndObservation {
             observation: 3,
             primary: Some(samples::id(3)),
-            what: "db3 it is".into(),
+            what: "db3 was promoted".into(),
         };
         apply(&mut state, 9, end);
         let outcome = state.observations[&3].outcome.clone().unwrap();
