@@ -1,4 +1,6 @@
-//! The life of an operation as the log sees it: started where nothing else holds its servers, moved on, undone, ended.
+//! Applies the commands that start, advance, roll back and finish an operation.
+//!
+//! Every event text here must start with `operation ID`, because `State::operation_of` parses it.
 
 use super::{Context, Done, members::unknown};
 use crate::{
@@ -18,9 +20,9 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 
-/// Most jobs of one operation.
+/// The maximum number of jobs in one operation.
 const JOBS_MAX: usize = 2_000;
-/// Step records kept of one operation.
+/// The maximum number of step records that are kept for one operation.
 const STEPS_KEPT: usize = 4_000;
 
 impl State {
@@ -69,7 +71,8 @@ impl State {
         Ok(Done { id: Some(id), ..Done::default() })
     }
 
-    /// P2: only voters count. What they saw, for the end of a sentence.
+    /// Checks that a majority of the voters saw the problem (P2). Returns a description to append to the
+    /// event text.
     fn check_agreement(&self, cluster: &Cluster, agreed: &Agreement) -> Result<String, Refusal> {
         let Agreement { code, subject, nodes } = agreed;
         let member = cluster.members.get(subject).ok_or_else(|| unknown("server", &subject.0))?;
@@ -81,25 +84,29 @@ impl State {
             return Err(Refusal::NoMajority { have, need: need as u32, voters, missing });
         }
         let saw: Vec<String> = saw.iter().map(u64::to_string).collect();
-        Ok(format!("; {code} of {}, seen by nodes {}", member.address, saw.join(", ")))
+        Ok(format!("; {code} on {}, seen by nodes {}", member.address, saw.join(", ")))
     }
 
     fn check_jobs(&self, cluster: &Cluster, operation: &Operation) -> Result<(), Refusal> {
         let jobs = operation.stages.iter().map(Vec::len).sum::<usize>();
         if !(1..=JOBS_MAX).contains(&jobs) || operation.stages.iter().any(Vec::is_empty) {
-            return Err(Refusal::Invalid(format!("an operation has 1 to {JOBS_MAX} jobs, not {jobs}")));
+            return Err(Refusal::Invalid(format!(
+                "an operation must have 1 to {JOBS_MAX} jobs, but this one has {jobs}"
+            )));
         }
         for job in operation.stages.iter().flatten() {
             let others = job.source().into_iter();
             for server in others.chain([&job.server]) {
                 let member = cluster.members.get(server).ok_or_else(|| unknown("server", &server.0))?;
                 if let Some(order) = self.order_of(server) {
-                    let (server, by) = (member.address.to_string(), format!("standing order {}", order.id));
+                    let (server, by) = (member.address.to_string(), format!("rejoin task {}", order.id));
                     return Err(Refusal::Held { server, by });
                 }
             }
             if cluster.primary.as_ref() == Some(&job.server) && job.source().is_some() {
-                return Err(Refusal::Invalid("the primary follows nobody; switch over first".into()));
+                return Err(Refusal::Invalid(
+                    "the primary cannot be made a replica; switch over first".into(),
+                ));
             }
         }
         for other in self.open_operations(&cluster.id) {
@@ -112,7 +119,7 @@ impl State {
         Ok(())
     }
 
-    /// A stage is done, or some jobs of it are: `stage` counts those that are done.
+    /// Records finished jobs. `stage` is the number of stages that are complete.
     pub(super) fn advance_operation(
         &mut self,
         context: &mut Context<'_>,
@@ -129,7 +136,7 @@ impl State {
         Ok(Done { id: Some(id), ..Done::default() })
     }
 
-    /// It is given up: from here on it is only taken back, whoever leads.
+    /// Aborts an operation. From now on every leader only rolls it back.
     pub(super) fn undo_operation(
         &mut self,
         context: &mut Context<'_>,
@@ -141,13 +148,14 @@ impl State {
         keep(operation, steps);
         if operation.course == Course::Running {
             operation.course = Course::Undoing { why: why.to_owned() };
-            let (cluster, text) = (operation.cluster.clone(), format!("operation {id} is undone: {why}"));
+            let (cluster, text) =
+                (operation.cluster.clone(), format!("operation {id} is being rolled back: {why}"));
             self.audit(context, EventKind::OperationUndoing, Some(&cluster), None, None, text);
         }
         Ok(Done { id: Some(id), ..Done::default() })
     }
 
-    /// Nothing is left to do; `left`: servers that are not as they were, where it was given up.
+    /// Ends an operation. `left` lists the servers that could not be changed or rolled back.
     pub(super) fn finish_operation(
         &mut self,
         context: &mut Context<'_>,
@@ -166,7 +174,7 @@ impl State {
             }
             Course::Undoing { why } if left.is_empty() => Course::Undone { why },
             Course::Undoing { why } => Course::Unfinished { why, left: left.to_vec() },
-            _ => return Err(Refusal::Invalid(format!("operation {id} has jobs left"))),
+            _ => return Err(Refusal::Invalid(format!("operation {id} still has unfinished jobs"))),
         };
         operation.ended_ms = Some(now_ms);
         let operation = operation.clone();
@@ -180,7 +188,7 @@ impl State {
     }
 
     fn end_text(&self, operation: &Operation) -> String {
-        let (id, wish) = (operation.id, &operation.wish);
+        let (id, description) = (operation.id, &operation.wish);
         match &operation.course {
             Course::Unfinished { why, left } => {
                 let members = self.clusters.get(&operation.cluster).map(|cluster| &cluster.members);
@@ -188,21 +196,22 @@ impl State {
                     let member = members.and_then(|members| members.get(server));
                     member.map_or_else(|| server.0.clone(), |member| member.address.to_string())
                 };
-                let left: Vec<String> = left.iter().map(|(s, how)| format!("{}: {how}", name(s))).collect();
+                let left: Vec<String> =
+                    left.iter().map(|(s, state)| format!("{}: {state}", name(s))).collect();
                 match operation.each && operation.stage == operation.stages.len() {
-                    true => format!("operation {id} ({wish}) is done but for {}", left.join("; ")),
+                    true => format!("operation {id} ({description}) finished except for {}", left.join("; ")),
                     false => format!(
-                        "operation {id} ({wish}) was given up ({why}); not as before: {}",
+                        "operation {id} ({description}) was aborted ({why}); not rolled back: {}",
                         left.join("; ")
                     ),
                 }
             }
-            Course::Undone { why } => format!("operation {id} ({wish}) was undone: {why}"),
-            _ => format!("operation {id} is done: {wish}"),
+            Course::Undone { why } => format!("operation {id} ({description}) was rolled back: {why}"),
+            _ => format!("operation {id} finished: {description}"),
         }
     }
 
-    /// The servers were seen to follow whom they were to.
+    /// Records the new source of each server that the operation moved.
     fn record_edges(&mut self, operation: &Operation, left: &[(ServerId, String)]) {
         let Some(cluster) = self.clusters.get_mut(&operation.cluster) else { return };
         let mut changed = false;
@@ -223,24 +232,26 @@ impl State {
         cluster.generation += u64::from(changed);
     }
 
-    /// A recovery of the cluster began, and waits for nobody. Whom an operation was pointing at the primary, or away from it, may
-    /// have acknowledged what nobody else holds: he is stopped and read with the primary's replicas (P6).
+    /// Aborts the cluster's operations because recovery `by` has started.
+    ///
+    /// A server that was being moved to or from the primary may have acknowledged writes that no other server
+    /// has. It is therefore added to the replicas that the recovery stops and reads (P6).
     pub(super) fn interrupt_operations(&mut self, context: &mut Context<'_>, cluster: &ClusterId, by: u64) {
-        let (mut told, mut revoked) = (Vec::new(), Vec::new());
+        let (mut texts, mut revoked) = (Vec::new(), Vec::new());
         let old_primary = self.recoveries.get(&by).map(|recovery| recovery.old_primary.server.clone());
         for operation in self.operations.values_mut().filter(|o| &o.cluster == cluster && !o.course.ended()) {
-            let (id, wish) = (operation.id, operation.wish.clone());
+            let (id, description) = (operation.id, operation.wish.clone());
             if operation.course == Course::Running {
-                operation.course = Course::Undoing { why: format!("recovery {by} needed the cluster") };
+                operation.course = Course::Undoing { why: format!("interrupted by recovery {by}") };
             }
-            told.push(format!(
-                "operation {id} ({wish}) is interrupted; what it changed is undone afterwards"
+            texts.push(format!(
+                "operation {id} ({description}) was interrupted and will be rolled back after the recovery"
             ));
             let jobs = operation.stages.iter().flatten();
             let of_primary = jobs.filter(|job| old_primary.as_ref().is_some_and(|old| job.touches(old)));
             revoked.extend(of_primary.map(|job| job.server.clone()));
         }
-        for text in told {
+        for text in texts {
             self.audit(context, EventKind::OperationUndoing, Some(cluster), None, Some(by), text);
         }
         let (Some(cluster), Some(recovery)) = (self.clusters.get(cluster), self.recoveries.get_mut(&by))
@@ -255,8 +266,9 @@ impl State {
         }
     }
 
-    /// Durability as open operations leave it. Who is pointed at the primary may acknowledge from then on: that is on record before.
-    /// Where a commit is about to wait for less, less is relied on (P6).
+    /// Adjusts `durability` for the cluster's active operations (P6). A server that is being pointed at the
+    /// primary is recorded as a semi-sync replica before it can acknowledge. If an operation lowers the
+    /// number of acknowledgements, the lower number is recorded first.
     pub(super) fn with_operations(&self, cluster: &ClusterId, durability: Durability) -> Durability {
         let Some(primary) = self.clusters.get(cluster).and_then(|c| c.primary.as_ref()) else {
             return durability;
@@ -267,18 +279,20 @@ impl State {
             let Deed::Tend { chore, back } = &job.deed else { return false };
             self.feature_level >= MENDING_LEVEL && (on(chore) || back.as_ref().is_some_and(on))
         };
-        let coming = jobs().filter(|job| job.touches(primary) || acknowledges(job));
-        let coming = coming.map(|job| job.server.clone());
-        let waits = |chore: &Chore| match chore {
+        let new_ackers = jobs().filter(|job| job.touches(primary) || acknowledges(job));
+        let new_ackers = new_ackers.map(|job| job.server.clone());
+        let required_acks = |chore: &Chore| match chore {
             Chore::WaitForAcks { acks } => Some(*acks),
             _ => None,
         };
-        // Taken back, it may be as before at any moment.
+        // A rollback can restore the previous value at any time, so both values count.
         let fewest = jobs().filter_map(|job| match &job.deed {
-            Deed::Tend { chore, back } => waits(chore).into_iter().chain(back.as_ref().and_then(waits)).min(),
+            Deed::Tend { chore, back } => {
+                required_acks(chore).into_iter().chain(back.as_ref().and_then(required_acks)).min()
+            }
             _ => None,
         });
-        match (durability.with(coming), fewest.min()) {
+        match (durability.with(new_ackers), fewest.min()) {
             (Durability::SemiSync { .. }, Some(0)) => {
                 Durability::Unprotected { why: "semi-sync is being switched on or off".into() }
             }
@@ -293,9 +307,10 @@ impl State {
         let owner = (context.command.node, context.command.term);
         match self.operations.get_mut(&id) {
             None => Err(unknown("operation", &id.to_string())),
-            Some(operation) if operation.course.ended() => {
-                Err(Refusal::Invalid(format!("operation {id} has ended: {}", operation.course.name())))
-            }
+            Some(operation) if operation.course.ended() => Err(Refusal::Invalid(format!(
+                "operation {id} has already ended: {}",
+                operation.course.name()
+            ))),
             Some(operation) if operation.owner.1 > owner.1 => {
                 Err(Refusal::Invalid(format!("operation {id} belongs to the leader of a newer term")))
             }
@@ -306,7 +321,7 @@ impl State {
         }
     }
 
-    /// Those of clusters that are gone go; of the others the newest `keep` are kept, and all that run.
+    /// Removes the operations of forgotten clusters, and the oldest finished operations beyond `keep`.
     pub(super) fn trim_operations(&mut self, keep: usize) {
         if self.operations.is_empty() {
             return;
@@ -339,7 +354,7 @@ mod tests {
         model::server::Flavor,
     };
 
-    /// Cluster `c` of five; server 1 is its primary, the others follow it.
+    /// Returns a state with cluster `c`: primary 1 and four direct replicas.
     fn state() -> State {
         let cluster = samples::cluster(Flavor::MySql, 5);
         State { clusters: [(cluster.id.clone(), cluster)].into(), feature_level: 3, ..State::default() }
@@ -351,7 +366,7 @@ mod tests {
         state.apply(index, &command)
     }
 
-    /// Moves `server` below `to`, which replicates through `through`.
+    /// Returns the command that moves `server` below `to`, which replicates through `through`.
     fn start(server: u32, to: u32, through: &[u32]) -> Change {
         let deed = Deed::Follow { channel: String::new(), from: Some(samples::id(1)), to: samples::id(to) };
         Change::StartOperation(Box::new(StartOperation {
@@ -375,10 +390,13 @@ mod tests {
     }
 
     #[test]
-    fn two_run_side_by_side_unless_one_changes_what_the_other_rests_on() {
+    fn operations_run_in_parallel_unless_they_conflict() {
         let mut state = state();
         assert!(is_done(&apply(&mut state, 10, start(3, 2, &[1, 2]))));
-        assert!(is_done(&apply(&mut state, 11, start(4, 2, &[1, 2]))), "disjoint, below the same one");
+        assert!(
+            is_done(&apply(&mut state, 11, start(4, 2, &[1, 2]))),
+            "different servers may move below the same source"
+        );
         for (index, server, to) in [(12, 3, 5), (13, 2, 5)] {
             match apply(&mut state, index, start(server, to, &[1, to])) {
                 Outcome::Refused(Refusal::Held { by, .. }) => assert!(by.starts_with("operation 1"), "{by}"),
@@ -392,19 +410,21 @@ mod tests {
         for (nodes, started) in [(vec![1], false), (vec![1, 9], false), (vec![1, 3], true)] {
             let voters = (1..=3).map(|node| (node, String::new())).collect();
             let mut state = State { voters, feature_level: 7, ..state() };
-            let Change::StartOperation(mut repair) = start(3, 2, &[]) else { panic!("it starts one") };
+            let Change::StartOperation(mut repair) = start(3, 2, &[]) else {
+                panic!("expected StartOperation")
+            };
             let (code, subject) = (Code::DeadIntermediateSource, samples::id(4));
             repair.agreed = vec![Agreement { code, subject, nodes: nodes.iter().copied().collect() }];
             let change = Change::StartOperation(repair);
             assert_eq!(change.level(), 7);
             assert_eq!(is_done(&apply(&mut state, 10, change)), started, "{nodes:?}");
-            let told = "DeadIntermediateSource of db4:3306, seen by nodes 1, 3";
-            assert_eq!(state.audit.iter().any(|entry| entry.text.ends_with(told)), started);
+            let expected = "DeadIntermediateSource on db4:3306, seen by nodes 1, 3";
+            assert_eq!(state.audit.iter().any(|entry| entry.text.ends_with(expected)), started);
         }
     }
 
     #[test]
-    fn it_is_done_once_all_its_stages_are_and_the_record_follows() {
+    fn an_operation_finishes_after_its_last_stage_and_updates_the_topology() {
         let mut state = state();
         apply(&mut state, 10, start(3, 2, &[1, 2]));
         let finish = || Change::FinishOperation { operation: 10, left: vec![], steps: vec![] };
@@ -417,11 +437,11 @@ mod tests {
             (cluster.members[&samples::id(3)].source.clone(), cluster.generation),
             (Some(samples::id(2)), 2)
         );
-        assert!(!is_done(&apply(&mut state, 14, finish())), "it ends once");
+        assert!(!is_done(&apply(&mut state, 14, finish())), "an operation ends only once");
     }
 
     #[test]
-    fn what_is_given_up_is_undone_and_what_is_not_as_before_is_named() {
+    fn an_aborted_operation_names_the_servers_that_were_not_rolled_back() {
         for (left, name) in [(vec![], "undone"), (vec![(samples::id(3), "gone".to_owned())], "unfinished")] {
             let mut state = state();
             apply(&mut state, 10, start(3, 2, &[1, 2]));
@@ -433,22 +453,24 @@ mod tests {
                 Change::FinishOperation { operation: 10, left, steps: vec![] }
             )));
             assert_eq!(course(&state, 10), name);
-            let told = &state.audit.back().unwrap().text;
+            let text = &state.audit.back().unwrap().text;
             assert!(
-                told.contains("it refused") && (name == "undone" || told.contains("db3:3306: gone")),
-                "{told}"
+                text.contains("it refused") && (name == "undone" || text.contains("db3:3306: gone")),
+                "{text}"
             );
         }
     }
 
-    /// Else the servers would be looked for where they never were.
+    /// Otherwise the recorded topology would show moves that never happened.
     #[test]
-    fn what_was_undone_leaves_the_record_as_it_was_also_where_each_job_counts_for_itself() {
+    fn a_rollback_of_independent_jobs_leaves_the_topology_unchanged() {
         let mut state = state();
-        let Change::StartOperation(mut operation) = start(3, 2, &[1, 2]) else { panic!("it starts one") };
+        let Change::StartOperation(mut operation) = start(3, 2, &[1, 2]) else {
+            panic!("expected StartOperation")
+        };
         operation.each = true;
         apply(&mut state, 10, Change::StartOperation(operation));
-        let why = "recovery 11 needed the cluster".to_owned();
+        let why = "interrupted by recovery 11".to_owned();
         apply(&mut state, 11, Change::UndoOperation { operation: 10, why, steps: vec![] });
         apply(&mut state, 12, Change::FinishOperation { operation: 10, left: vec![], steps: vec![] });
         assert_eq!(course(&state, 10), "undone");
@@ -457,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_moved_below_a_semi_sync_primary_is_on_record_before_he_can_acknowledge() {
+    fn a_replica_moved_below_the_primary_is_recorded_before_it_can_acknowledge() {
         let mut state = state();
         let semi = |ackers: &[u32]| Durability::SemiSync {
             acks: 1,
@@ -467,13 +489,13 @@ mod tests {
         state.clusters.get_mut(&id).unwrap().durability = semi(&[2]);
         apply(&mut state, 10, start(4, 1, &[1]));
         assert_eq!(state.clusters[&id].durability, semi(&[2, 4]));
-        // What is observed meanwhile takes him off no more.
+        // An observation made during the operation must not remove the replica from the list.
         apply(&mut state, 11, Change::SetDurability { cluster: id.clone(), durability: semi(&[2]) });
         assert_eq!(state.clusters[&id].durability, semi(&[2, 4]));
     }
 
     #[test]
-    fn a_failover_takes_the_cluster_and_reads_whom_an_operation_was_pointing_at_the_primary() {
+    fn a_failover_interrupts_an_operation_and_stops_the_replicas_it_was_moving() {
         let mut state = state();
         let id = ClusterId("c".into());
         let members = &mut state.clusters.get_mut(&id).unwrap().members;
@@ -488,11 +510,11 @@ mod tests {
         assert_eq!(course(&state, 10), "undoing");
         let revoked: Vec<&ServerId> =
             state.recoveries[&11].revoked.iter().map(|r| &r.target.server).collect();
-        assert_eq!(revoked, [&samples::id(4)], "it may hold what nobody else does");
+        assert_eq!(revoked, [&samples::id(4)], "the replica may have writes that no other server has");
     }
 
     #[test]
-    fn nobody_relies_on_semi_sync_while_it_is_switched_off() {
+    fn durability_is_lowered_before_semi_sync_is_weakened() {
         let mut state = state();
         let id = ClusterId("c".into());
         let ackers = vec![samples::id(2), samples::id(3)];
@@ -502,7 +524,9 @@ mod tests {
             state.operations.clear();
             let deed =
                 Deed::Tend { chore: Chore::WaitForAcks { acks }, back: Some(Chore::WaitForAcks { acks: 2 }) };
-            let Change::StartOperation(mut start) = start(3, 2, &[]) else { panic!("it starts one") };
+            let Change::StartOperation(mut start) = start(3, 2, &[]) else {
+                panic!("expected StartOperation")
+            };
             start.stages = vec![vec![Job { server: samples::id(1), deed }]];
             assert!(is_done(&apply(&mut state, 20 + u64::from(acks), Change::StartOperation(start))));
             let now = state.clusters[&id].durability.to_string();
@@ -511,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_without_operations_is_written_as_before() {
+    fn a_state_without_operations_serializes_without_the_field() {
         let text = serde_json::to_string(&state()).unwrap();
         assert!(!text.contains("operations"));
     }

@@ -1,4 +1,5 @@
-//! What people set: acknowledgements, switches, downtime, maintenance, promotion rules, policy.
+//! Applies operators' settings: acknowledgements, recovery switches, downtime, maintenance, promotion rules
+//! and policy.
 
 use super::{Context, Done, members::unknown};
 use crate::{
@@ -70,7 +71,7 @@ impl State {
             self.audit(context, EventKind::Acknowledged, Some(cluster), None, Some(*id), text);
         }
         for (id, cluster) in &lifted {
-            let text = format!("the block of recovery {id} was lifted: {comment}");
+            let text = format!("the cooldown after recovery {id} was lifted: {comment}");
             self.audit(context, EventKind::Unblocked, Some(cluster), None, Some(*id), text);
         }
         if matches!(scope, AckScope::All) {
@@ -87,7 +88,7 @@ impl State {
         why: &str,
     ) -> Result<Done, Refusal> {
         if !enabled && why.trim().is_empty() {
-            return Err(Refusal::Invalid("say why recoveries are disabled".into()));
+            return Err(Refusal::Invalid("a reason is required to turn automatic recoveries off".into()));
         }
         let switch = Switch {
             enabled,
@@ -99,11 +100,11 @@ impl State {
         let scope = match id {
             Some(id) => {
                 self.cluster_mut(id)?.recoveries = switch;
-                format!("of cluster {id}")
+                format!("for cluster {id}")
             }
             None => {
                 self.recoveries_switch = switch;
-                "of all clusters".to_owned()
+                "for all clusters".to_owned()
             }
         };
         let what = if enabled { "enabled" } else { "disabled" };
@@ -164,7 +165,7 @@ impl State {
 
     pub(super) fn pause(&self, context: &Context<'_>, for_ms: u64, why: &str) -> Result<Pause, Refusal> {
         if for_ms == 0 || why.trim().is_empty() {
-            return Err(Refusal::Invalid("give a duration above zero and a reason".into()));
+            return Err(Refusal::Invalid("a duration greater than zero and a reason are required".into()));
         }
         Ok(Pause {
             by: context.command.by.clone(),
@@ -191,7 +192,7 @@ impl State {
                 self.rules.insert(server.clone(), Rule { rule, by: context.command.by.clone(), until_ms });
             }
         }
-        let text = format!("promotion rule of {address}: {rule}");
+        let text = format!("the promotion rule of {address} was set to {rule}");
         self.audit(context, EventKind::Policy, Some(&id), Some(address), None, text);
         Ok(Done::default())
     }

@@ -1,4 +1,5 @@
-//! The life of a standing order as the log sees it: issued, fenced, rejoining, rejoined or quarantined.
+//! Applies the commands that create a rejoin task and advance it: fenced, rejoining, and finally rejoined or
+//! quarantined.
 
 use super::{Context, Done, members::unknown};
 use crate::{
@@ -21,7 +22,9 @@ use crate::{
 const DOWNTIME_ENDS_LEVEL: u32 = 2;
 
 impl State {
-    /// Never against a primary, nor while another may be chosen, nor about a member that is set aside; and one a server.
+    /// Creates a rejoin task for a server, or returns its existing one. It is refused for the primary, during
+    /// a recovery, and for a member that is out of service. A member whose identity changed can still be
+    /// fenced if it is writable.
     pub(super) fn issue_order(
         &mut self,
         context: &mut Context<'_>,
@@ -37,7 +40,8 @@ impl State {
         if cluster.epoch != epoch {
             return Err(Refusal::Outdated { what: "primary epoch".into(), then: epoch, now: cluster.epoch });
         }
-        // Somebody else may be replacing the primary right now: a server that begins to take writes is theirs.
+        // In observe mode another tool may be replacing the primary, so a server that becomes writable is
+        // left alone.
         if self.is_observed(cluster)
             && let Some(observed) = self.automatic_pause(cluster)
         {
@@ -50,8 +54,8 @@ impl State {
         if let Some(known) = self.order_of(server) {
             return Ok(Done { id: Some(known.id), ..Done::default() });
         }
-        let may_be_closed = cause == Cause::Writable && matches!(member.state, MemberState::Changed { .. });
-        if member.state != MemberState::Normal && !may_be_closed {
+        let may_be_fenced = cause == Cause::Writable && matches!(member.state, MemberState::Changed { .. });
+        if member.state != MemberState::Normal && !may_be_fenced {
             return Err(Refusal::Invalid(format!("{} is not in service", member.address)));
         }
         let order = StandingOrder {
@@ -90,23 +94,24 @@ impl State {
                     OrderStage::Waiting | OrderStage::Fenced | OrderStage::Rejoining,
                     OrderStage::Quarantined { .. }
                 )
-                // Not to *fenced*: a node whose fence ends late would take it off the record of the ackers while it is pointed.
+                // `Fenced` is not allowed here: a fence that finishes late would remove the server from the
+                // recorded semi-sync replicas while it is being pointed at the primary.
                 | (OrderStage::Rejoining, OrderStage::Rejoined | OrderStage::Waiting)
         );
-        // It has replicated all the while: to be closed was all that it needed.
+        // A writable replica kept replicating, so making it read-only is all that it needs.
         let legal = legal
             || order.cause == Cause::Writable
                 && (&order.stage, stage) == (&OrderStage::Fenced, &OrderStage::Rejoined);
         if !legal {
             return Err(Refusal::Invalid(format!(
-                "a standing order does not go from {:?} to {stage:?}",
+                "a rejoin task cannot go from {:?} to {stage:?}",
                 order.stage
             )));
         }
         if &order.stage == stage {
             return Ok(Done { id: Some(id), ..Done::default() });
         }
-        // While another primary may be chosen nobody is pointed at the last one.
+        // No server is pointed at the primary while a recovery may replace that primary.
         let slot = self.clusters.get(&order.cluster).and_then(|cluster| cluster.slot);
         if let (Some(slot), OrderStage::Rejoining | OrderStage::Rejoined) = (slot, stage) {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
@@ -123,23 +128,28 @@ impl State {
         Ok(Done { id: Some(id), ..Done::default() })
     }
 
-    /// What people did to a replica is no reason to leave a primary dead. Whoever wants that says so of the primary.
+    /// Ends the downtime of a server that has become the primary. A downtime that was set for a replica must
+    /// not prevent a later failover of the primary; an operator who wants that sets a new one.
     pub(super) fn end_downtime(&mut self, context: &mut Context<'_>, cluster: &ClusterId, primary: &Target) {
-        // The first release kept it, and the same log makes the same state.
+        // The first release kept the downtime, and the same log must produce the same state.
         if self.feature_level < DOWNTIME_ENDS_LEVEL {
             return;
         }
         if let Some(pause) = self.downtimes.remove(&primary.server) {
-            let text = format!("its downtime (by {}: {}) is over: it is the primary", pause.by, pause.why);
+            let text = format!(
+                "the downtime (set by {}: {}) ended because the server is now the primary",
+                pause.by, pause.why
+            );
             let address = primary.address.to_string();
             self.audit(context, EventKind::Maintenance, Some(cluster), Some(address), None, text);
         }
     }
 
-    /// There is another primary: whoever is being pointed at the last one is compared with this one, and pointed anew.
+    /// Resets the tasks of servers that were being pointed at the previous primary, so that they are compared
+    /// with the new one.
     pub(super) fn compare_anew(&mut self, cluster: &ClusterId) {
-        let of_it = self.orders.values_mut().filter(|order| order.cluster == *cluster);
-        for order in of_it.filter(|order| order.stage == OrderStage::Rejoining) {
+        let tasks = self.orders.values_mut().filter(|order| order.cluster == *cluster);
+        for order in tasks.filter(|order| order.stage == OrderStage::Rejoining) {
             order.stage = OrderStage::Fenced;
         }
     }
@@ -152,7 +162,8 @@ impl State {
         rejoining.map(|order| order.target.server.clone()).collect()
     }
 
-    /// From its pointing on it may acknowledge: that is on record before (P6).
+    /// Records the server as a semi-sync replica before it is pointed at the primary and can acknowledge
+    /// (P6).
     fn list_acker(&mut self, context: &mut Context<'_>, order: &StandingOrder) {
         let Some(cluster) = self.clusters.get(&order.cluster) else { return };
         let durability = cluster.durability.clone().with([order.target.server.clone()]);
@@ -164,7 +175,7 @@ impl State {
         if *stage == OrderStage::Rejoined {
             self.orders.remove(&order.id);
             if let Some(recovery) = self.recoveries.get_mut(&order.recovery) {
-                // The record names who is behind, until he is not.
+                // A server that has rejoined is no longer listed as left behind.
                 let was_left = |(server, _): &(ServerId, String)| *server == order.target.server;
                 recovery.left_behind.retain(|left| order.cause != Cause::LeftBehind || !was_left(left));
             }
@@ -190,28 +201,29 @@ impl State {
     }
 }
 
-/// What the audit says of a stage.
+/// Returns the kind and the text of the event for a stage.
 fn told(cause: Cause, stage: &OrderStage) -> (EventKind, String) {
-    let who = cause.subject();
+    let subject = cause.subject();
     match stage {
         OrderStage::Waiting => (
             EventKind::Fenced,
-            "it could not be pointed at the new primary: it is fenced and compared anew".to_owned(),
+            "the server could not be pointed at the primary; it will be fenced and compared again".to_owned(),
         ),
-        OrderStage::Fenced => (EventKind::Fenced, format!("{who} is read-only")),
-        OrderStage::Rejoining => {
-            (EventKind::Fenced, "its transactions are all in the cluster: rejoining".to_owned())
-        }
+        OrderStage::Fenced => (EventKind::Fenced, format!("{subject} is fenced (read-only)")),
+        OrderStage::Rejoining => (
+            EventKind::Fenced,
+            "the server has no errant transactions and is rejoining the cluster".to_owned(),
+        ),
         OrderStage::Quarantined { errant, why } => {
-            let who = if cause == Cause::Replaced { "the returned server" } else { who };
-            (EventKind::Quarantined, format!("{who} {}", quarantine_text(errant, why)))
+            let subject = if cause == Cause::Replaced { "the old primary" } else { subject };
+            (EventKind::Quarantined, format!("{subject} is quarantined: it {}", quarantine_text(errant, why)))
         }
         OrderStage::Rejoined => (
             EventKind::Rejoined,
             match cause {
-                Cause::Replaced => "the old primary replicates from the new one".to_owned(),
-                Cause::Writable => "it is read-only again, and holds nothing of its own".to_owned(),
-                Cause::LeftBehind => format!("{who} replicates from the primary"),
+                Cause::Replaced => "the old primary now replicates from the new primary".to_owned(),
+                Cause::Writable => "the server is read-only again and has no errant transactions".to_owned(),
+                Cause::LeftBehind => format!("{subject} now replicates from the primary"),
             },
         ),
     }
@@ -231,10 +243,11 @@ mod tests {
         model::server::Flavor,
     };
 
-    /// Who may acknowledge once the order about server 1 is that far; server 2 is the primary.
+    /// Returns the durability after the rejoin task of server 1 has advanced to `stage`. Server 2 is the
+    /// primary.
     fn listed(before: Durability, stage: OrderStage) -> Durability {
         let state = advanced(before, stage, None);
-        state.clusters.into_values().next().expect("one").durability
+        state.clusters.into_values().next().expect("one cluster").durability
     }
 
     fn advanced(before: Durability, stage: OrderStage, slot: Option<u64>) -> State {
@@ -269,9 +282,10 @@ mod tests {
         Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change }
     }
 
-    /// Somebody worked on the replica; then it was promoted as a last resort, and its own death would have been left to people.
+    /// A replica in downtime can be promoted as a last resort. If the downtime remained, its failure would
+    /// not start a failover.
     #[test]
-    fn a_downtime_ends_with_the_promotion_where_every_node_knows_that() {
+    fn a_promotion_ends_the_downtime_from_level_2_on() {
         for (level, left) in [(1, 1), (2, 0)] {
             let mut state = State { feature_level: level, ..State::default() };
             let pause = Pause { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
@@ -284,10 +298,11 @@ mod tests {
         }
     }
 
-    /// Found by the simulation (seed 7038708): a node's fence ended late, the order went back to *fenced* while the server was being
-    /// pointed, it left the record of the ackers, and acknowledged rows that nobody else held.
+    /// Regression test for simulation seed 7038708. A fence finished late and moved the task back to `Fenced`
+    /// during the rejoin. The server was removed from the recorded semi-sync replicas, and then acknowledged
+    /// rows that no other server had.
     #[test]
-    fn a_fence_that_ends_late_takes_nobody_off_the_record_of_the_ackers() {
+    fn a_late_fence_does_not_move_a_rejoining_task_back() {
         let mut state = advanced(Durability::Async, OrderStage::Rejoining, None);
         for (index, stage, then) in [
             (10, OrderStage::Fenced, OrderStage::Rejoining),
@@ -299,18 +314,18 @@ mod tests {
         }
     }
 
-    /// Another primary may be chosen any moment.
+    /// The recovery may replace the primary at any time.
     #[test]
-    fn nobody_is_pointed_while_a_recovery_holds_the_slot() {
+    fn no_server_rejoins_during_a_recovery() {
         for (slot, then) in [(None, OrderStage::Rejoining), (Some(5), OrderStage::Fenced)] {
             let state = advanced(Durability::Async, OrderStage::Rejoining, slot);
             assert_eq!(state.orders[&7].stage, then, "{slot:?}");
         }
     }
 
-    /// It acknowledges from its pointing on, which comes after this (simulation, seed 113126).
+    /// The server can acknowledge as soon as it is pointed at the primary (simulation seed 113126).
     #[test]
-    fn who_is_rejoined_is_on_record_as_an_acker_before_it_is_pointed() {
+    fn a_rejoining_server_is_recorded_as_an_acker_first() {
         let semi = |ackers: &[u32]| Durability::SemiSync {
             acks: 1,
             ackers: ackers.iter().map(|n| samples::id(*n)).collect(),

@@ -1,5 +1,5 @@
-//! How far each sink has come, and what it does not take. The cursors are committed, so that whoever leads next goes on
-//! where the last leader was.
+//! Tracks the delivery of events to sinks. The cursors are committed, so a new leader continues where the
+//! previous one stopped.
 
 mod progress;
 mod selection;
@@ -22,18 +22,18 @@ use crate::{
     },
 };
 
-/// Characters kept of what a sink said.
+/// The maximum number of characters that are kept of a sink's error message.
 const WHY_MAX: usize = 400;
 
 impl AuditEntry {
-    /// Its name for whoever is told of it.
+    /// Returns the id by which sinks know the event.
     pub fn id(&self) -> EventId {
         EventId { index: self.index, part: self.part }
     }
 }
 
 impl State {
-    /// Whether a sink is told of this event.
+    /// Returns whether a sink subscribes to an event.
     pub fn concerns(&self, sink: &Sink, entry: &AuditEntry) -> bool {
         sink.events.contains(&entry.kind.name())
             && self.of_its_clusters(sink, entry.cluster.as_ref())
@@ -41,26 +41,27 @@ impl State {
             && (sink.hooks().is_empty() || sink.hooks().iter().any(|hook| self.runs_hook(hook, entry)))
     }
 
-    /// Whether a sink is told of that cluster, or of what belongs to none.
+    /// Returns whether a sink subscribes to a cluster. `None` stands for events of the whole group.
     pub fn of_its_clusters(&self, sink: &Sink, cluster: Option<&ClusterId>) -> bool {
         self.is_among(&sink.clusters, cluster)
     }
 
-    /// Whether a cluster is among these, by alias or id; an empty list is all, and what belongs to no cluster.
+    /// Returns whether `names` contains the cluster's alias or id. An empty list matches every cluster and
+    /// the whole group.
     pub fn is_among(&self, names: &[String], cluster: Option<&ClusterId>) -> bool {
         let Some(id) = cluster else { return names.is_empty() };
         let alias = self.clusters.get(id).and_then(|cluster| cluster.alias.as_ref());
         names.is_empty() || names.iter().any(|name| *name == id.0 || Some(name) == alias)
     }
 
-    /// The first event behind `after` that a sink is told of.
+    /// Returns the first event after `after` that the sink subscribes to.
     pub fn next_event(&self, sink: &Sink, after: EventId) -> Option<&AuditEntry> {
         let from = self.audit.partition_point(|entry| entry.id() <= after);
         self.audit.range(from..).find(|entry| self.concerns(sink, entry))
     }
 
-    /// A new sink begins with what happens from now on. So does one that is told of other events than before, unless one
-    /// of the old still waits.
+    /// Updates the cursors after a policy change. A new sink starts at the current event. So does a sink
+    /// whose selection changed, unless an event of its old selection is still pending.
     pub(super) fn keep_cursors(&mut self, context: &Context<'_>, before: &BTreeMap<String, Sink>) {
         let now = EventId::after(context.index);
         let sinks = self.policy.sinks.clone();
@@ -70,12 +71,12 @@ impl State {
             cluster.untold.retain(|name, _| sinks.contains_key(name));
         }
         for (name, sink) in &sinks {
-            let waits = before.get(name).zip(self.cursors.get(name)).is_some_and(|(old, cursor)| {
+            let keeps_cursor = before.get(name).zip(self.cursors.get(name)).is_some_and(|(old, cursor)| {
                 let same = (&old.events, &old.clusters, &old.kinds, old.outcome, old.hooks())
                     == (&sink.events, &sink.clusters, &sink.kinds, sink.outcome, sink.hooks());
                 same || self.next_event(old, *cursor).is_some()
             });
-            if !waits {
+            if !keeps_cursor {
                 self.cursors.insert(name.clone(), now);
             }
             if self.feature_level >= DESIRED_STATE_LEVEL && before.get(name) != Some(sink) {
@@ -85,34 +86,35 @@ impl State {
         }
     }
 
-    /// An event was taken, is not taken, or is given up.
+    /// Records that the delivery of an event succeeded, is failing or was abandoned.
     pub(super) fn record_told(
         &mut self,
         context: &mut Context<'_>,
         sink: &str,
         event: EventId,
         id: Option<&ClusterId>,
-        told: &Told,
+        status: &Told,
     ) -> Result<Done, Refusal> {
         if self.feature_level >= DESIRED_STATE_LEVEL {
             let definition = self.policy.sinks.get(sink).cloned().ok_or_else(|| unknown("sink", sink))?;
-            self.record_delivery(context, (sink, &definition), event, id, told);
+            self.record_delivery(context, (sink, &definition), event, id, status);
             return Ok(Done::default());
         }
         let cursor = self.cursors.get_mut(sink).ok_or_else(|| unknown("sink", sink))?;
         if event <= *cursor {
             return Ok(Done::default());
         }
-        if !matches!(told, Told::Failing { .. }) {
+        if !matches!(status, Told::Failing { .. }) {
             *cursor = event;
         }
         let mut cluster = id.and_then(|id| self.clusters.get_mut(id));
         let before = cluster.as_mut().and_then(|cluster| cluster.untold.remove(sink));
-        let text = match told {
+        let text = match status {
             Told::Taken => return Ok(Done::default()),
             Told::Failing { why } => {
                 let why: String = why.chars().take(WHY_MAX).collect();
-                let text = format!("sink `{sink}` does not take event {event}: {why}");
+                let text =
+                    format!("delivery of event {event} to sink `{sink}` failed and will be retried: {why}");
                 if let Some(cluster) = cluster {
                     cluster.untold.insert(sink.to_owned(), Untold { event, why });
                 }
@@ -120,13 +122,14 @@ impl State {
             }
             Told::GivenUp { why } => {
                 let why: String = why.chars().take(WHY_MAX).collect();
-                format!("sink `{sink}` was never told of event {event}: {why}")
+                format!("gave up delivering event {event} to sink `{sink}`: {why}")
             }
         };
-        let again = before.is_some() && matches!(told, Told::Failing { .. });
-        // A sink of alerts that fails would have one more for each that it does not take.
-        let of_alert = self.audit.iter().rev().any(|e| e.id() == event && e.kind == EventKind::Alert);
-        if !again && !of_alert {
+        let is_repeated = before.is_some() && matches!(status, Told::Failing { .. });
+        // Otherwise a failing sink for alerts would raise a new alert for each alert that it fails to
+        // deliver.
+        let is_alert = self.audit.iter().rev().any(|e| e.id() == event && e.kind == EventKind::Alert);
+        if !is_repeated && !is_alert {
             self.audit(context, EventKind::Alert, id, None, None, text);
         }
         Ok(Done::default())
@@ -186,10 +189,10 @@ mod tests {
             self.0.next_event(sink, self.0.cursors["pager"]).map(|entry| entry.index)
         }
 
-        fn tell(&mut self, index: u64, told: Told) {
+        fn tell(&mut self, index: u64, status: Told) {
             let (sink, event) = ("pager".to_owned(), EventId { index, part: 0 });
             let cluster = self.0.clusters.keys().next().cloned();
-            self.commit(Change::RecordTold { sink, event, cluster, told });
+            self.commit(Change::RecordTold { sink, event, cluster, told: status });
         }
 
         fn alerts(&self) -> usize {
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sink_is_told_of_what_happens_from_its_first_day_on_and_once() {
+    fn a_sink_receives_each_event_after_its_creation_once() {
         let mut log = Log::new();
         log.note(EventKind::Published);
         log.set(&["published"]);
@@ -209,7 +212,7 @@ mod tests {
         log.tell(first, Told::Taken);
         log.tell(first, Told::Taken);
         assert_eq!(log.next(), Some(second));
-        // Old verdicts are no news to one who asks for them now; what waits is told first.
+        // A wider selection does not deliver old verdicts, but the pending event is kept.
         log.set(&["published", "verdict"]);
         assert_eq!(log.next(), Some(second));
         log.tell(second, Told::Taken);
@@ -219,22 +222,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_taken_is_a_problem_of_its_cluster_until_it_is_taken_or_given_up() {
+    fn a_failing_delivery_is_a_problem_until_it_succeeds_or_is_abandoned() {
         let mut log = Log::new();
         log.set(&["published", "alert"]);
         let event = log.note(EventKind::Published);
-        let untold = |log: &Log| log.0.clusters.values().next().unwrap().untold.len();
+        let failures = |log: &Log| log.0.clusters.values().next().unwrap().untold.len();
         for _ in 0..2 {
             log.tell(event, Told::Failing { why: "exit status 1".into() });
-            assert_eq!((untold(&log), log.next(), log.alerts()), (1, Some(event), 1));
+            assert_eq!((failures(&log), log.next(), log.alerts()), (1, Some(event), 1));
         }
         log.tell(event, Told::GivenUp { why: "exit status 1".into() });
-        assert_eq!((untold(&log), log.alerts()), (0, 2));
-        // Alerts about alerts would have no end.
+        assert_eq!((failures(&log), log.alerts()), (0, 2));
+        // A failed delivery of an alert must not raise another alert.
         while let Some(alert) = log.next() {
             log.tell(alert, Told::Failing { why: "exit status 1".into() });
             log.tell(alert, Told::GivenUp { why: "exit status 1".into() });
         }
-        assert_eq!((untold(&log), log.alerts()), (0, 2));
+        assert_eq!((failures(&log), log.alerts()), (0, 2));
     }
 }

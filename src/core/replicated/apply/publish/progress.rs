@@ -15,7 +15,7 @@ fn key(cluster: Option<&ClusterId>) -> &str {
 }
 
 impl State {
-    /// Returns whether a sink is done with an event, because it was delivered, superseded or given up.
+    /// Returns whether a sink is done with an event, because it was delivered, superseded or abandoned.
     pub fn is_handled(&self, sink: &str, cluster: Option<&ClusterId>, event: EventId) -> bool {
         let ahead = self.sink_progress.get(sink).and_then(|progress| progress.ahead.get(key(cluster)));
         ahead.max(self.cursors.get(sink)).is_some_and(|last| event <= *last)
@@ -33,7 +33,7 @@ impl State {
             return self.record_store_health(context, name, event, cluster, status);
         }
         if self.is_handled(name, cluster, event) {
-            // The leader repeats `Taken` for an event that was given up, to let its problem expire.
+            // The leader repeats `Taken` for an abandoned event, to let its problem expire.
             if *status == Told::Taken {
                 self.clear_failures(name, |failure| failure.event == event);
             }
@@ -109,8 +109,10 @@ impl State {
         let is_alert = self.event(*event).is_some_and(|entry| entry.kind == EventKind::Alert);
         if !is_alert && (is_final || !is_repeated) {
             let text = match (is_final, sink.hooks().is_empty()) {
-                (false, _) => format!("sink `{name}` does not take event {event}: {why}"),
-                (true, true) => format!("sink `{name}` was never told of event {event}: {why}"),
+                (false, _) => {
+                    format!("delivery of event {event} to sink `{name}` failed and will be retried: {why}")
+                }
+                (true, true) => format!("gave up delivering event {event} to sink `{name}`: {why}"),
                 (true, false) => format!("a hook of sink `{name}` failed for event {event}: {why}"),
             };
             self.audit(context, EventKind::Alert, id, None, None, text);
