@@ -1,10 +1,10 @@
-//! The audit trail and event stream: what happened, in order, bounded by policy.
+//! The audit log, which is also the event stream. Policy limits its length.
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::server::ClusterId;
 
-/// Kind of an event; stable names for clients.
+/// The kind of an event. Clients rely on the names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
@@ -14,55 +14,55 @@ pub enum EventKind {
     Forgotten,
     /// A node's verdict changed.
     Verdict,
-    /// A receiver is restarted as a witness, or was.
+    /// A canary check started or ended.
     Witness,
-    /// A recovery or operation began.
+    /// A failover or switchover started.
     RecoveryStarted,
-    /// A start was refused.
+    /// A recovery was refused.
     RecoveryRefused,
-    /// Another leader took it over.
+    /// A new leader took over a recovery.
     TakenOver,
-    /// The candidate is fixed.
+    /// A candidate was chosen, passed over or made read-only again.
     Decided,
     /// The candidate may be made writable.
     Intent,
     /// The new primary is the cluster's primary and accepts writes.
     Published,
-    /// It was given up before its point of no return, and is being undone.
+    /// A recovery was aborted before its point of no return and is being rolled back.
     Undoing,
-    /// A recovery or operation ended.
+    /// A failover or switchover ended.
     RecoveryEnded,
-    /// A block began.
+    /// A cooldown started.
     Blocked,
-    /// A block ended.
+    /// A cooldown expired or was lifted.
     Unblocked,
-    /// A person acknowledged.
+    /// An operator acknowledged a recovery.
     Acknowledged,
-    /// An operation that changes no role began.
+    /// An operation that does not change the primary started.
     OperationStarted,
-    /// It was given up, and is being taken back.
+    /// An operation was aborted and is being rolled back.
     OperationUndoing,
-    /// It ended.
+    /// An operation ended.
     OperationEnded,
-    /// A standing order about a server was issued.
+    /// A rejoin task was created.
     Ordered,
-    /// A returned primary was fenced.
+    /// A server was fenced, or its rejoin started or was reset.
     Fenced,
-    /// It replicates again.
+    /// A server rejoined the cluster.
     Rejoined,
-    /// It holds what the cluster lacks.
+    /// A server was quarantined because it has diverged from the primary.
     Quarantined,
-    /// Recoveries were enabled or disabled.
+    /// Automatic recoveries were enabled, disabled or set to observe mode.
     Switched,
-    /// Downtime or maintenance.
+    /// A downtime, maintenance window or lock started or ended.
     Maintenance,
-    /// Policy, promotion rule, alias.
+    /// The policy, a promotion rule, an alias, a tag or a server's location changed.
     Policy,
-    /// Durability of a cluster changed.
+    /// The durability of a cluster changed.
     Durability,
-    /// Membership of the group changed.
+    /// The membership of the group changed.
     Group,
-    /// Something a person should look at.
+    /// Something needs an operator's attention.
     Alert,
     /// A majority of the nodes agrees that a server has failed. It is recorded only if a sink selects it.
     FailureDetected,
@@ -105,7 +105,7 @@ impl EventKind {
         Self::ALL.into_iter().chain(later)
     }
 
-    /// The stable name.
+    /// Returns the stable name, in snake case.
     pub fn name(self) -> String {
         let debug = format!("{self:?}");
         let mut name = String::new();
@@ -119,27 +119,27 @@ impl EventKind {
     }
 }
 
-/// One entry.
+/// One event in the audit log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AuditEntry {
-    /// Log index it happened at: the resume cursor of watchers.
+    /// The index of the log entry that recorded the event. Watchers resume from it.
     pub index: u64,
-    /// Counts entries of the same index.
+    /// The position among the events of the same log entry.
     pub part: u32,
-    /// Log time.
+    /// The log time.
     pub at_ms: u64,
-    /// Wall time, Unix milliseconds, for display.
+    /// The wall time in Unix milliseconds, for display.
     pub wall_ms: u64,
     /// What kind.
     pub kind: EventKind,
-    /// Whose.
+    /// `None` for an event about the whole group.
     pub cluster: Option<ClusterId>,
-    /// On which server (address).
+    /// The address of the affected server.
     pub server: Option<String>,
-    /// The recovery it belongs to.
+    /// The id of the recovery that the event belongs to.
     pub recovery: Option<u64>,
-    /// Who did it.
+    /// The operator who caused the event, or `quorate`.
     pub by: String,
-    /// In words.
+    /// A human-readable description.
     pub text: String,
 }

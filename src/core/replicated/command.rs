@@ -1,5 +1,5 @@
-//! What the log carries. Every variant's meaning is fixed once released: a changed meaning is a new variant, gated
-//! by the feature level.
+//! The commands in the Raft log. The meaning of a released variant never changes. New behaviour needs a new
+//! variant, gated by the feature level.
 
 mod kinds;
 mod starts;
@@ -37,375 +37,349 @@ use crate::{
     },
 };
 
-/// The feature level that brought [`Change::TakeBack`].
+/// The feature level that introduced [`Change::TakeBack`].
 pub const TAKE_BACK_LEVEL: u32 = 2;
 
-/// The feature level that brought [`Change::StartOperation`].
+/// The feature level that introduced [`Change::StartOperation`].
 pub const OPERATIONS_LEVEL: u32 = 3;
 
-/// From this level on a server that is told to acknowledge is on record as an acker before it does, and pairs are made.
+/// From this level on a replica is recorded as a semi-sync replica before it starts to acknowledge, and
+/// co-primary pairs can be created.
 pub const MENDING_LEVEL: u32 = 4;
 
-/// The feature level that brought [`StartOperation::agreed`].
+/// The feature level that introduced [`StartOperation::agreed`].
 pub const AGREEMENT_LEVEL: u32 = 7;
 
-/// One change, as proposed by a leader.
+/// One change, with the metadata of the leader that proposed it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// Log time in milliseconds, stamped by the leader that proposes (P10).
+    /// The log time in milliseconds, set by the proposer (P10).
     pub at_ms: u64,
-    /// Wall time at the proposer, Unix milliseconds; for display only, decides nothing.
+    /// The proposer's wall time in Unix milliseconds.
     pub wall_ms: u64,
-    /// Proposing node.
+    /// The proposing node.
     pub node: u64,
-    /// Its term.
+    /// The proposer's Raft term.
     pub term: u64,
-    /// Who wants it: an operator's name, or `quorate`.
+    /// The requester: an operator's name, or `quorate`.
     pub by: String,
-    /// A client's request id; the same id never takes effect twice.
+    /// A client's request id. The same id never takes effect twice.
     pub request_id: Option<String>,
-    /// What changes.
     pub change: Change,
 }
 
-/// What changes.
+/// A change of the replicated state. A `generation` field holds the structure generation that the change was
+/// planned on; the change is refused if that is outdated. A `why` field holds a human-readable reason.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// Take a cluster under care.
+    /// Starts managing a discovered cluster.
     AdoptCluster {
-        /// Its id, chosen by the proposer.
+        /// The new id, chosen by the proposer.
         cluster: ClusterId,
-        /// Name given by people.
         alias: Option<String>,
-        /// Dialect.
         flavor: Flavor,
-        /// Its primary, if exactly one was found.
+        /// The primary, if exactly one was found.
         primary: Option<ServerId>,
-        /// Its members.
         members: Vec<Member>,
-        /// Durability as the discovery read it: a semi-sync primary is held to P6 from its first moment on.
+        /// The durability that the discovery read, so that P6 applies to a semi-sync cluster from the start.
         durability: Durability,
     },
-    /// What committed discoveries changed: new or changed members. Refused when `generation` has moved on.
+    /// Adds members or updates existing ones.
     UpdateMembers {
         /// Whose.
         cluster: ClusterId,
-        /// Generation it was built on.
         generation: u64,
-        /// Members as they are now; replaces entries of the same name.
+        /// Each member replaces the entry with the same server id.
         members: Vec<Member>,
-        /// What happened, for the audit.
+        /// The text of the audit event.
         why: String,
     },
-    /// Adopt a primary where the cluster had none (it was unclear at adoption).
+    /// Sets the primary of a cluster whose primary was unclear at discovery.
     SetPrimary {
         /// Whose.
         cluster: ClusterId,
-        /// Generation it was built on.
         generation: u64,
-        /// The primary.
         primary: ServerId,
-        /// Durability as it was read with it.
+        /// The durability that was read from the primary.
         durability: Durability,
     },
-    /// The primary was changed by hand, outside Quorate, and all that answer agree on it: the record follows.
+    /// Records a primary that was promoted outside Quorate and that all reachable servers agree on.
     FollowPrimary {
         /// Whose.
         cluster: ClusterId,
-        /// Generation it was built on.
         generation: u64,
-        /// The primary.
         primary: ServerId,
-        /// What was seen, in a sentence.
+        /// The text of the audit event.
         why: String,
     },
-    /// Remove a member.
+    /// Removes a member.
     ForgetServer {
         /// Whose.
         cluster: ClusterId,
         /// Who.
         server: ServerId,
     },
-    /// Remove a cluster with all that belongs to it.
+    /// Removes a cluster and everything that belongs to it.
     ForgetCluster {
         /// Which.
         cluster: ClusterId,
     },
-    /// Name a cluster; `None` removes the name.
+    /// Sets or removes the alias of a cluster.
     SetAlias {
         /// Which.
         cluster: ClusterId,
-        /// Its name.
         alias: Option<String>,
     },
-    /// Durability as observed by the leader.
+    /// Records the durability that the leader observed.
     SetDurability {
         /// Whose.
         cluster: ClusterId,
         /// What.
         durability: Durability,
     },
-    /// A node's verdict changed.
-    ReportVerdict {
-        /// The verdict.
-        verdict: Verdict,
-    },
-    /// First decision.
+    /// Records a change of a node's verdict.
+    ReportVerdict { verdict: Verdict },
+    /// Starts a failover or switchover.
     StartRecovery(Box<StartRecovery>),
-    /// Restart the receiver of one replica, to find out whether the silent primary lives: only where nothing else can tell.
+    /// Starts a canary check. It is used only if no other evidence shows whether an unresponsive primary is
+    /// alive.
     CallWitness(Box<CallWitness>),
-    /// Its receiver was seen started again.
+    /// Records that the canary replica's IO thread is running again.
     SettleWitness {
         /// Whose.
         cluster: ClusterId,
-        /// Which call.
+        /// The id of the canary check.
         witness: u64,
-        /// What it said, in a sentence.
+        /// A description of the result.
         said: String,
     },
-    /// Another leader takes a running recovery over.
+    /// Transfers a running recovery to a new leader.
     TakeOver {
         /// Which.
         recovery: u64,
-        /// Fresh verdicts, where its first side effect is not recorded.
+        /// Fresh verdicts, which are needed if no side effect is recorded yet.
         evidence: Vec<DatedVerdict>,
     },
-    /// Second decision.
+    /// Records the choice of the candidate.
     DecidePromotion {
         /// Which.
         recovery: u64,
-        /// The decision.
         decision: Box<Decision>,
     },
-    /// The second decision anew: the candidate did not apply in time what it received, and another holds as much.
+    /// Replaces the decision, because the candidate did not apply its relay log in time or its catch-up
+    /// failed.
     NextCandidate {
         /// Which.
         recovery: u64,
-        /// Why the candidate is passed over, in a sentence.
         why: String,
-        /// The decision that takes the place of the first.
         decision: Box<Decision>,
     },
-    /// Given up before the point of no return: from here on it is only undone, whoever leads.
+    /// Aborts a recovery before its point of no return. From now on every leader only rolls it back.
     BeginUndo {
         /// Which.
         recovery: u64,
         /// Why, in a sentence.
         why: String,
-        /// Whether a fence of the old primary may have landed, or may still land.
+        /// Whether a fence of the old primary may have taken effect, or still may.
         fence_unknown: bool,
     },
-    /// Point of no return.
+    /// Records the point of no return, after which the candidate may be made writable.
     RecordIntent {
         /// Which.
         recovery: u64,
     },
-    /// The candidate could not be opened, or not be proven by a write; it was seen closed again, and nothing was written there. The
-    /// recovery stands before its point of no return again.
+    /// Returns a recovery to before its point of no return. The candidate could not be made writable or
+    /// failed the test write, and it was confirmed read-only with no writes on it.
     TakeBack {
         /// Which.
         recovery: u64,
         /// Why, in a sentence.
         why: String,
     },
-    /// The new primary serves: the cluster's record changes.
+    /// Records the candidate as the cluster's primary.
     Publish {
         /// Which.
         recovery: u64,
     },
-    /// Steps as they ended, batched; for the reader.
+    /// Records a batch of step results for operators to read.
     RecordSteps {
         /// Which.
         recovery: u64,
-        /// The steps.
         steps: Vec<StepRecord>,
     },
-    /// The end.
+    /// Ends a recovery and releases the recovery lock.
     FinishRecovery {
         /// Which.
         recovery: u64,
-        /// How.
         ending: Ending,
         /// Why, in a sentence.
         reason: String,
-        /// Members left behind, with why.
+        /// The members that were not pointed at the new primary, each with the reason.
         left_behind: Vec<(ServerId, String)>,
-        /// Members that now replicate from the (new) primary.
+        /// The members that now replicate from the primary.
         repointed: Vec<ServerId>,
-        /// It failed after its candidate may have been told to take writes, which may still come to pass.
+        /// Whether the recovery failed after it may have sent the statement that makes the candidate
+        /// writable. That statement may still take effect.
         #[serde(default)]
         candidate_open: bool,
     },
-    /// Do jobs on servers, stage by stage.
+    /// Starts an operation.
     StartOperation(Box<StartOperation>),
-    /// Jobs of an operation have ended.
+    /// Records the progress of an operation.
     AdvanceOperation {
         /// Which.
         operation: u64,
-        /// How many stages are done.
+        /// The number of finished stages.
         stage: usize,
-        /// The jobs that ended since, for the reader.
+        /// The results of the jobs that ended since the last command.
         steps: Vec<StepRecord>,
     },
-    /// An operation is given up, and taken back.
+    /// Aborts an operation and starts its rollback.
     UndoOperation {
         /// Which.
         operation: u64,
         /// Why, in a sentence.
         why: String,
-        /// The jobs that ended since, for the reader.
+        /// The results of the jobs that ended since the last command.
         steps: Vec<StepRecord>,
     },
-    /// Its end: all of it done, or taken back as far as that could be.
+    /// Ends an operation that has finished or was rolled back as far as possible.
     FinishOperation {
         /// Which.
         operation: u64,
-        /// Servers that are not as they were, where it was given up, with how they are.
+        /// The servers that could not be changed or rolled back, each with a description of its state.
         left: Vec<(ServerId, String)>,
-        /// The jobs that ended since, for the reader.
+        /// The results of the jobs that ended since the last command.
         steps: Vec<StepRecord>,
     },
-    /// A member is to be a read-only replica of the primary, and is not: a standing order sees to it.
+    /// Creates a rejoin task for a member that should be a read-only replica of the primary and is not.
     IssueOrder {
         /// Whose.
         cluster: ClusterId,
-        /// Primary epoch at which that was seen.
+        /// The primary epoch in which the problem was seen.
         epoch: u64,
         /// Who.
         server: ServerId,
         /// Why.
         cause: Cause,
-        /// What was seen, in a sentence about it.
+        /// The text of the audit event.
         why: String,
     },
-    /// A standing order moves on.
+    /// Moves a rejoin task to another stage.
     AdvanceOrder {
         /// Which.
         order: u64,
-        /// The stage it enters.
         stage: OrderStage,
     },
-    /// Acknowledge recoveries, lifting their blocks.
+    /// Acknowledges recoveries and lifts their cooldowns.
     Acknowledge {
         /// Which.
         scope: AckScope,
         /// Why.
         comment: String,
     },
-    /// Allow or forbid automatic recoveries, of one cluster or of all.
+    /// Enables or disables automatic recoveries.
     SetRecoveries {
-        /// `None`: globally.
+        /// `None` for all clusters.
         cluster: Option<ClusterId>,
-        /// On or off.
         enabled: bool,
         /// Why.
         why: String,
     },
-    /// Forbid automatic recoveries, and record what would have been done.
+    /// Turns on observe mode, in which failovers are recorded but not run.
     ObserveRecoveries {
-        /// `None`: globally.
+        /// `None` for all clusters.
         cluster: Option<ClusterId>,
         /// Why.
         why: String,
     },
-    /// A failure that is only observed.
+    /// Records a failure that was seen in observe mode.
     RecordObservation(Box<Observed>),
-    /// It is over, without Quorate.
+    /// Records how an observed failure ended.
     EndObservation {
         /// Which.
         observation: u64,
-        /// Who serves since; `None`: the old primary is back.
+        /// The new primary; `None` if the old primary came back.
         primary: Option<ServerId>,
-        /// In a sentence.
+        /// The text of the audit event.
         what: String,
     },
-    /// No automatic recovery on account of this server for a while.
+    /// Starts or ends a downtime, during which a failure of this server starts no automatic recovery.
     SetDowntime {
         /// Who.
         server: ServerId,
-        /// For how long, log milliseconds; `None` ends it.
+        /// The duration in log time; `None` ends the downtime.
         for_ms: Option<u64>,
         /// Why.
         why: String,
     },
-    /// No automatic recovery of this cluster for a while.
+    /// Starts or ends a maintenance window, during which the cluster has no automatic recoveries.
     SetMaintenance {
         /// Whose.
         cluster: ClusterId,
-        /// For how long, log milliseconds; `None` ends it.
+        /// The duration in log time; `None` ends the window.
         for_ms: Option<u64>,
         /// Why.
         why: String,
     },
-    /// Preference of a server as candidate.
+    /// Sets how strongly a server is preferred as a candidate.
     SetPromotionRule {
         /// Who.
         server: ServerId,
-        /// The rule.
         rule: PromotionRule,
-        /// For how long, log milliseconds; `None`: until changed.
+        /// The duration in log time; `None` if the rule does not expire.
         for_ms: Option<u64>,
     },
-    /// Note something about servers and clusters; it decides nothing.
+    /// Sets or removes a tag on servers and clusters.
     SetTag {
-        /// Which servers.
         servers: BTreeSet<ServerId>,
-        /// Which clusters.
         clusters: BTreeSet<ClusterId>,
-        /// Its name.
         tag: String,
-        /// Its value, which may be empty; `None` takes the tag away.
+        /// The value, which may be empty; `None` removes the tag.
         value: Option<String>,
     },
-    /// New policy; refused when `version` is not the current one.
+    /// Replaces the group's policy.
     SetPolicy {
-        /// Version it was edited from.
+        /// The policy version that was edited. The change is refused if it is no longer current.
         version: u64,
-        /// All of it.
         policy: Box<Policy>,
     },
-    /// Confirm a member whose identity changed, or release a quarantined one.
+    /// Confirms a member whose identity changed, or releases a member from quarantine.
     ConfirmMember {
         /// Whose.
         cluster: ClusterId,
         /// Who.
         server: ServerId,
     },
-    /// What servers answer to policy `datacenter_query`.
+    /// Records the servers' results for the policy's `datacenter_query`.
     RecordSites {
-        /// Of each whose answer is new.
+        /// The results that changed.
         sites: BTreeMap<ServerId, Site>,
     },
-    /// Something worth keeping happened that changes nothing else.
+    /// Records an event and changes nothing else.
     Note {
         /// What kind.
         kind: EventKind,
-        /// Whose, if a cluster's.
+        /// `None` for an event about the whole group.
         cluster: Option<ClusterId>,
-        /// On which server.
+        /// The address of the affected server.
         server: Option<String>,
-        /// In words.
         text: String,
     },
-    /// What became of telling a sink of an event.
+    /// Records the result of delivering an event to a sink.
     RecordTold {
-        /// Which sink, by its name in policy.
+        /// The sink's name in policy.
         sink: String,
-        /// Which event.
         event: EventId,
-        /// Whose it is, if a cluster's.
+        /// `None` for an event about the whole group.
         cluster: Option<ClusterId>,
-        /// What became of it.
         told: Told,
     },
-    /// Nothing but the passing of log time: expiries take effect.
+    /// Advances the log time, so that expiries take effect.
     Tick,
-    /// All voters understand commands up to this level.
-    RaiseFeatureLevel {
-        /// The level.
-        level: u32,
-    },
+    /// Records that all voters support commands up to this level.
+    RaiseFeatureLevel { level: u32 },
     /// Replaces the policy overrides of one cluster.
     SetClusterPolicy {
         /// The cluster whose overrides change.
@@ -446,7 +420,6 @@ pub enum Change {
         server: ServerId,
         /// The duration in log time.
         for_ms: u64,
-        /// The reason.
         why: String,
     },
     /// Ends the maintenance lock of a server.
@@ -458,51 +431,51 @@ pub enum Change {
     },
 }
 
-/// What became of telling a sink of an event.
+/// The result of delivering an event to a sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Told {
-    /// It took it: the next one's turn.
+    /// The sink accepted the event.
     Taken,
-    /// It does not take it, and is told again.
+    /// The delivery failed and will be retried.
     Failing {
-        /// Why not, in a sentence.
+        /// The error message.
         why: String,
     },
-    /// It was told for as long as policy says: the next one's turn.
+    /// The delivery was abandoned after the retry period in policy. The sink continues with the next event.
     GivenUp {
-        /// Why it did not take it, in a sentence.
+        /// The last error message.
         why: String,
     },
 }
 
-/// What an acknowledgement covers.
+/// The recoveries that an acknowledgement covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AckScope {
     /// One recovery.
     Recovery(u64),
-    /// All of a cluster.
+    /// All recoveries of one cluster.
     Cluster(ClusterId),
-    /// All.
+    /// All recoveries. This also resets the circuit breaker.
     All,
 }
 
-/// What `apply` answers to whoever proposed.
+/// The result that `apply` returns to the proposer.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// Nothing to tell (blank and membership entries).
+    /// The result of a blank or membership entry.
     #[default]
     None,
-    /// It took effect.
+    /// The command took effect.
     Done {
-        /// Id of what it made (recovery, order), else the log index.
+        /// The id of the recovery, operation or task that the command refers to, or else the log index.
         id: u64,
-        /// Recoveries acknowledged, where that was asked.
+        /// The recoveries that the command acknowledged.
         acknowledged: Vec<u64>,
     },
-    /// Nothing happened, and why.
+    /// The command was refused and changed nothing.
     Refused(Refusal),
 }
 

@@ -1,4 +1,5 @@
-//! The life of a recovery as the log sees it: gate, decisions, publication, end, block.
+//! Applies the commands of a recovery: its start checks, its decision, the new primary, its end and the
+//! cooldown.
 
 use super::{Context, Done, members::unknown};
 use crate::{
@@ -21,7 +22,7 @@ use crate::{
     model::server::ServerId,
 };
 
-/// Step records kept per recovery.
+/// The maximum number of step records that are kept for one recovery.
 const STEPS_KEPT: usize = 200;
 
 impl State {
@@ -37,7 +38,7 @@ impl State {
         Ok(Done::default())
     }
 
-    /// Keeps the newest verdict of each node; an older one changes nothing.
+    /// Stores a verdict if it is the node's newest, and records an event if its finding changed.
     fn note_verdict(&mut self, context: &mut Context<'_>, verdict: &Verdict) {
         let of_cluster = self.verdicts.entry(verdict.cluster.clone()).or_default();
         let old = of_cluster.get(&verdict.node);
@@ -61,7 +62,8 @@ impl State {
         }
     }
 
-    /// The gate of P2 and P3. Everything it refuses, it refuses on every node alike.
+    /// Starts a recovery if it has a quorum (P2) and no lock, suspension or rate limit prevents it (P3).
+    /// Every node runs these checks and reaches the same result.
     pub(super) fn start_recovery(
         &mut self,
         context: &mut Context<'_>,
@@ -152,15 +154,15 @@ impl State {
             return Err(unknown("primary", &start.subject.0));
         }
         if start.kind == Kind::Failover && !start.waived.is_empty() {
-            return Err(Refusal::Invalid("only an operator waives rules, by name".into()));
+            return Err(Refusal::Invalid("an automatic failover cannot waive safety checks".into()));
         }
         if start.class != Class::Primary {
-            return Err(Refusal::Invalid("only the primary class is repaired by this version".into()));
+            return Err(Refusal::Invalid("a recovery can only replace a primary".into()));
         }
         let revoked_known = start.revoked.iter().all(|r| cluster.members.contains_key(&r.target.server));
         match revoked_known {
             true => Ok(()),
-            false => Err(Refusal::Invalid("a revoked server is no member".into())),
+            false => Err(Refusal::Invalid("a replica to be stopped is not a member of the cluster".into())),
         }
     }
 
@@ -190,7 +192,10 @@ impl State {
         }
         match agreed.class == start.class {
             true => Ok(agreed.code),
-            false => Err(Refusal::Invalid(format!("the voters agree on class {}", agreed.class))),
+            false => Err(Refusal::Invalid(format!(
+                "the voters agree on a different problem class: {}",
+                agreed.class
+            ))),
         }
     }
 
@@ -207,7 +212,7 @@ impl State {
         let owner = (context.command.node, context.command.term);
         let recovery = self.running_mut(id)?;
         if recovery.owner.1 > owner.1 {
-            return Err(wrong(recovery, "the leader of a newer term"));
+            return Err(wrong(recovery, "owned by a leader of this term or an older one"));
         }
         let recovery = recovery.clone();
         self.check_takeover(&recovery, evidence)?;
@@ -219,7 +224,7 @@ impl State {
             recovery.voters = voters;
         }
         let cluster = recovery.cluster.clone();
-        let text = format!("node {} takes recovery {id} over in phase {}", owner.0, recovery.phase);
+        let text = format!("node {} took over recovery {id} in phase {}", owner.0, recovery.phase);
         self.audit(context, EventKind::TakenOver, Some(&cluster), None, Some(id), text);
         Ok(Done { id: Some(id), ..Done::default() })
     }
@@ -232,7 +237,7 @@ impl State {
     ) -> Result<Done, Refusal> {
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase != Phase::Started || recovery.undo.is_some() {
-            return Err(wrong(recovery, "started, and not given up"));
+            return Err(wrong(recovery, "started and not aborted"));
         }
         let (cluster, old_primary) = (recovery.cluster.clone(), recovery.old_primary.server.clone());
         self.check_decision(&cluster, &old_primary, decision)?;
@@ -240,8 +245,9 @@ impl State {
         Ok(Done { id: Some(id), ..Done::default() })
     }
 
-    /// Only before the point of no return, and only where nothing is given up by it; a server that was passed over once
-    /// is not chosen again. After a failed catch-up nobody is passed over, and the same candidate may be chosen.
+    /// Replaces the decision before the point of no return, provided that this loses no further data. A
+    /// candidate that was passed over is never chosen again. After a failed catch-up no candidate is passed
+    /// over, so the same one may be chosen.
     pub(super) fn next_candidate(
         &mut self,
         context: &mut Context<'_>,
@@ -251,14 +257,17 @@ impl State {
     ) -> Result<Done, Refusal> {
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase != Phase::Decided || recovery.undo.is_some() || recovery.kind == Kind::Switchover {
-            return Err(wrong(recovery, "a failover that is decided, and not given up"));
+            return Err(wrong(recovery, "a failover that is decided and not aborted"));
         }
         let Some(before) = recovery.decision.clone() else { return Err(wrong(recovery, "decided")) };
-        let again = |server: &ServerId| recovery.passed_over.iter().any(|p| &p.server == server);
+        let was_passed_over = |server: &ServerId| recovery.passed_over.iter().any(|p| &p.server == server);
         let chosen = &decision.candidate.server;
         let donor_failed = decision.abandons_catch_up_of(&before);
-        if chosen == &before.candidate.server && !donor_failed || again(chosen) {
-            return Err(Refusal::Invalid(format!("{} was passed over", decision.candidate.address)));
+        if chosen == &before.candidate.server && !donor_failed || was_passed_over(chosen) {
+            return Err(Refusal::Invalid(format!(
+                "{} was already passed over as a candidate",
+                decision.candidate.address
+            )));
         }
         let semi_sync = recovery.semi_sync.is_some();
         match donor_failed {
@@ -273,11 +282,11 @@ impl State {
         self.check_decision(&cluster, &old_primary, decision)?;
         let address = before.candidate.address.to_string();
         let text = if donor_failed {
-            format!("the candidate is chosen again: {why}")
+            format!("choosing the candidate again: {why}")
         } else {
             let passed = PassedOver { server: before.candidate.server.clone(), why: why.to_owned() };
             self.owned_mut(context, id)?.passed_over.push(passed);
-            format!("{address} is passed over: {why}")
+            format!("candidate {address} was passed over: {why}")
         };
         self.audit(context, EventKind::Decided, Some(&cluster), Some(address), Some(id), text);
         self.take_decision(context, id, decision)?;
@@ -302,16 +311,16 @@ impl State {
             let ackers = decision.ackers.iter().map(|acker| acker.target.server.clone());
             cluster.durability = cluster.durability.clone().with(ackers);
         }
-        // The command that makes a server a candidate revokes the standing orders against it.
+        // The candidate's rejoin task is cancelled in the same command, so that no node fences it afterwards.
         self.orders.retain(|_, order| order.target.server != decision.candidate.server);
         let loss = if decision.lost.is_empty() {
-            "nothing known lost".into()
+            "no known data loss".into()
         } else {
-            format!("lost: {}", decision.lost)
+            format!("transactions that will be lost: {}", decision.lost)
         };
         let address = decision.candidate.address.to_string();
         let catch_up = decision.catch_up().map(|catch_up| format!("; {catch_up}")).unwrap_or_default();
-        let text = format!("{address} is to be promoted; {loss}{catch_up}");
+        let text = format!("{address} will be promoted; {loss}{catch_up}");
         self.audit(context, EventKind::Decided, Some(&cluster), Some(address.clone()), Some(id), text);
         if let Some(why) = &decision.unprotected {
             self.audit(context, EventKind::Alert, Some(&cluster), Some(address), Some(id), why.clone());
@@ -322,7 +331,7 @@ impl State {
     pub(super) fn record_intent(&mut self, context: &mut Context<'_>, id: u64) -> Result<Done, Refusal> {
         let recovery = self.owned_mut(context, id)?;
         if !matches!(recovery.phase, Phase::Decided | Phase::Intent) || recovery.undo.is_some() {
-            return Err(wrong(recovery, "decided, and not given up"));
+            return Err(wrong(recovery, "decided and not aborted"));
         }
         recovery.phase = Phase::Intent;
         let cluster = recovery.cluster.clone();
@@ -332,8 +341,8 @@ impl State {
         Ok(Done { id: Some(id), ..Done::default() })
     }
 
-    /// The cluster's record changes hands: new primary, new epoch; and from here on the old primary is to be fenced
-    /// whenever it returns.
+    /// Records the new primary and starts a new epoch. After a failover it also creates the rejoin task that
+    /// fences the old primary when it returns.
     pub(super) fn publish(&mut self, context: &mut Context<'_>, id: u64) -> Result<Done, Refusal> {
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase != Phase::Intent {
@@ -352,7 +361,7 @@ impl State {
         cluster.primary = Some(new.server.clone());
         cluster.epoch += 1;
         cluster.generation += 1;
-        // Its receiver is re-pointed with the others.
+        // The canary replica is pointed at the new primary like every other replica.
         cluster.witness = None;
         if let Some(member) = cluster.members.get_mut(&new.server) {
             member.source = None;
@@ -424,7 +433,7 @@ impl State {
         recovery.left_behind = left_behind.to_vec();
         let ended = recovery.clone();
         self.release_slot(&ended, repointed);
-        // One that was given up was counted then: its undoing may take long.
+        // An aborted recovery was already counted at the abort, because its rollback can take long.
         if ended.undo.is_none() {
             self.settle_attempts(&ended);
         }
@@ -438,8 +447,9 @@ impl State {
         Ok(Done { id: Some(id), ..Done::default() })
     }
 
-    /// A recovery that failed after its candidate may have been told to take writes: whoever hears that server fences it,
-    /// for the next recovery may promote another. The record's primary is still the old one.
+    /// Creates a rejoin task for the candidate of a failed recovery that may have made it writable. The first
+    /// node that reaches the candidate fences it, because the next recovery may promote another server. The
+    /// recorded primary is still the old one.
     pub(super) fn fence_candidate(&mut self, context: &Context<'_>, id: u64) {
         let Some(ended) = self.recoveries.get(&id).filter(|r| r.ending == Some(Ending::Failed)) else {
             return;
@@ -485,18 +495,20 @@ impl State {
         cluster.generation += 1;
     }
 
-    /// A completed one clears the count; one that did not complete delays the next attempt, twice as long each time.
+    /// Updates the backoff. A successful recovery resets it, and each unsuccessful automatic failover doubles
+    /// it.
     pub(super) fn settle_attempts(&mut self, ended: &Recovery) {
         let policy = self.policy_of(&ended.cluster);
-        let (first, most, now) = (policy.retry_backoff_ms, policy.retry_backoff_max_ms, self.log_time_ms);
+        let (initial_ms, max_ms, now) =
+            (policy.retry_backoff_ms, policy.retry_backoff_max_ms, self.log_time_ms);
         let Some(cluster) = self.clusters.get_mut(&ended.cluster) else { return };
         if ended.ending == Some(Ending::Succeeded) {
             cluster.failed_attempts = 0;
             cluster.retry_not_before_ms = 0;
         } else if ended.kind == Kind::Failover {
             cluster.failed_attempts = cluster.failed_attempts.saturating_add(1);
-            let doubled = first.saturating_mul(1 << (cluster.failed_attempts - 1).min(16));
-            cluster.retry_not_before_ms = now.saturating_add(doubled.min(most));
+            let doubled = initial_ms.saturating_mul(1 << (cluster.failed_attempts - 1).min(16));
+            cluster.retry_not_before_ms = now.saturating_add(doubled.min(max_ms));
         }
     }
 
@@ -521,7 +533,7 @@ impl State {
         self.audit(context, EventKind::Blocked, Some(&ended.cluster), None, Some(ended.id), text);
     }
 
-    /// Until when a recovery that ends now blocks further ones; log time (P10).
+    /// Returns the log time at which a cooldown that starts now expires (P10).
     fn block_until_ms(&self, for_ms: u64) -> u64 {
         let now_ms = match planted(Mistake::BlockFromLocalClock) {
             true => mistake::local_clock_ms(),
@@ -542,13 +554,14 @@ impl State {
         }
     }
 
-    /// A running recovery, only for the node and term that own it: a stale leader's command changes nothing.
+    /// Returns a running recovery if the command comes from the node and term that own it. A stale leader's
+    /// command is refused.
     pub(super) fn owned_mut(&mut self, context: &Context<'_>, id: u64) -> Result<&mut Recovery, Refusal> {
         let by = (context.command.node, context.command.term);
         let recovery = self.running_mut(id)?;
         match recovery.owner == by {
             true => Ok(recovery),
-            false => Err(wrong(recovery, "its present owner")),
+            false => Err(wrong(recovery, "owned by the node and term of this command")),
         }
     }
 }
@@ -567,7 +580,7 @@ pub(super) fn wrong(recovery: &Recovery, needs: &str) -> Refusal {
         is: format!(
             "{}{}, owned by node {} in term {}",
             recovery.phase,
-            if recovery.undoing() { " (being undone)" } else { "" },
+            if recovery.undoing() { " (rolling back)" } else { "" },
             recovery.owner.0,
             recovery.owner.1
         ),
@@ -575,8 +588,8 @@ pub(super) fn wrong(recovery: &Recovery, needs: &str) -> Refusal {
     }
 }
 
-/// What holds from the publication on: whoever follows the new primary with its semi-sync switch on, or none. What held before it
-/// was the old primary's. `None` where there was no semi-sync.
+/// Returns the durability of the cluster under its new primary, or `None` if the cluster did not use
+/// semi-sync. The previous record described the old primary.
 fn durability_of(recovery: &Recovery, decision: &Decision) -> Option<Durability> {
     recovery.semi_sync.as_ref()?;
     let Some(acks) = decision.semi_sync_acks else {

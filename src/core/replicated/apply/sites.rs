@@ -1,4 +1,5 @@
-//! Where servers say that they stand. It is on record because a dead primary cannot be asked.
+//! Records the datacenter and region that each server reports. They are stored because a dead primary cannot
+//! be queried.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ impl State {
         sites: &BTreeMap<ServerId, Site>,
     ) -> Result<Done, Refusal> {
         if self.policy.datacenter_query.is_none() {
-            return Err(Refusal::Invalid("policy has no `datacenter_query` any more".into()));
+            return Err(Refusal::Invalid("the policy no longer has a `datacenter_query`".into()));
         }
         let members = self.clusters.values().flat_map(|cluster| cluster.members.values());
         let known: BTreeSet<String> = members.map(|member| member.address.to_string()).collect();
@@ -26,11 +27,12 @@ impl State {
         for (server, site) in sites {
             let Some(cluster) = self.cluster_of(server) else { continue };
             let (id, address) = (cluster.id.clone(), cluster.members[server].address.to_string());
-            // The first answers of a whole fleet would push all else out of the audit trail.
+            // Only changes are recorded as events. The first results of a whole fleet would flush the audit
+            // log.
             if let Some(before) =
                 self.sites.insert(address.clone(), site.clone()).filter(|before| before != site)
             {
-                let text = format!("{address} says that it stands in {site}, and said {before}");
+                let text = format!("{address} now reports its location as {site} (was {before})");
                 self.audit(context, EventKind::Policy, Some(&id), Some(address), None, text);
             }
         }

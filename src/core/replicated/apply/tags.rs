@@ -1,4 +1,4 @@
-//! Tags: what people and scripts note about servers and clusters. They decide nothing.
+//! Tags that operators and scripts attach to servers and clusters. Tags affect no decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +14,11 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 
-/// Tags of one server or cluster.
+/// The maximum number of tags on one server or cluster.
 const TAGS_MAX: usize = 100;
 
 impl State {
-    /// Sets one tag of these, or takes it away: of all, or of none.
+    /// Sets or removes one tag on all the given servers and clusters, atomically.
     pub(super) fn set_tag(
         &mut self,
         context: &mut Context<'_>,
@@ -41,14 +41,14 @@ impl State {
         }
         servers.iter().for_each(|server| put(&mut self.tags, server, tag, value));
         clusters.iter().for_each(|cluster| put(&mut self.cluster_tags, cluster, tag, value));
-        let what = match value {
+        let change = match value {
             Some("") => format!("tagged {tag}"),
             Some(value) => format!("tagged {tag}={value}"),
-            None => format!("is not tagged {tag} any more"),
+            None => format!("is no longer tagged {tag}"),
         };
         for (cluster, server) in names {
-            let who = server.as_deref().unwrap_or("the cluster");
-            let text = format!("{who} {}{what}", if value.is_some() { "was " } else { "" });
+            let subject = server.as_deref().unwrap_or("the cluster");
+            let text = format!("{subject} {}{change}", if value.is_some() { "was " } else { "" });
             self.audit(context, EventKind::Policy, Some(&cluster), server.clone(), None, text);
         }
         Ok(Done::default())
@@ -58,18 +58,18 @@ impl State {
 fn room(tags: Option<&Tags>, tag: &str, value: Option<&str>, name: &str) -> Result<(), Refusal> {
     let full = tags.is_some_and(|tags| tags.len() >= TAGS_MAX && !tags.contains_key(tag));
     match full && value.is_some() {
-        true => Err(Refusal::Invalid(format!("{name} has {TAGS_MAX} tags: take one away first"))),
+        true => Err(Refusal::Invalid(format!("{name} already has {TAGS_MAX} tags; remove one first"))),
         false => Ok(()),
     }
 }
 
-fn put<K: Ord + Clone>(all: &mut BTreeMap<K, Tags>, of: &K, tag: &str, value: Option<&str>) {
-    let tags = all.entry(of.clone()).or_default();
+fn put<K: Ord + Clone>(all: &mut BTreeMap<K, Tags>, key: &K, tag: &str, value: Option<&str>) {
+    let tags = all.entry(key.clone()).or_default();
     match value {
         Some(value) => tags.insert(tag.to_owned(), value.to_owned()),
         None => tags.remove(tag),
     };
     if tags.is_empty() {
-        all.remove(of);
+        all.remove(key);
     }
 }

@@ -1,4 +1,4 @@
-//! Giving up: a candidate that is taken back, a recovery that is only undone any more, and the start that may supersede it.
+//! Rolls back a promotion, aborts a recovery, and lets a new failover supersede an aborted one.
 
 use super::{Context, Done, recoveries::wrong};
 use crate::core::{
@@ -11,7 +11,7 @@ use crate::core::{
 };
 
 impl State {
-    /// Before its point of no return again: another candidate may be decided on, or it is undone.
+    /// Returns a recovery from `Intent` to `Decided`. It can then choose another candidate or be aborted.
     pub(super) fn take_back(
         &mut self,
         context: &mut Context<'_>,
@@ -20,18 +20,18 @@ impl State {
     ) -> Result<Done, Refusal> {
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase != Phase::Intent {
-            return Err(wrong(recovery, "past its point of no return, and not published"));
+            return Err(wrong(recovery, "past its point of no return and not published"));
         }
         recovery.phase = Phase::Decided;
         let cluster = recovery.cluster.clone();
         let server = recovery.decision.as_ref().map(|d| d.candidate.address.to_string());
-        let text = format!("the candidate is closed again, and nothing was written there: {why}");
+        let text = format!("the candidate is read-only again and received no writes: {why}");
         self.audit(context, EventKind::Decided, Some(&cluster), server, Some(id), text);
         Ok(Done { id: Some(id), ..Done::default() })
     }
 
-    /// From here on nothing is promoted by it (P4), no fence is delegated under it, and a start of the primary class may
-    /// supersede it. Told again, by a successor, it changes nothing but what is known of the fence.
+    /// Aborts a recovery. From now on it promotes no server (P4) and delegates no fence, and a failover may
+    /// supersede it. If a new leader repeats the command, only `fence_unknown` is updated.
     pub(super) fn begin_undo(
         &mut self,
         context: &mut Context<'_>,
@@ -49,16 +49,17 @@ impl State {
             return Ok(Done { id: Some(id), ..Done::default() });
         }
         recovery.undo = Some(Undo { why: why.to_owned(), fence_unknown, since_ms: now });
-        let given_up = recovery.clone();
-        self.settle_attempts(&given_up);
-        let fence = if fence_unknown { "; whether its old primary is fenced is unknown" } else { "" };
-        let text = format!("given up and being undone{fence}: {why}");
-        let server = given_up.old_primary.address.to_string();
-        self.audit(context, EventKind::Undoing, Some(&given_up.cluster), Some(server), Some(id), text);
+        let aborted = recovery.clone();
+        self.settle_attempts(&aborted);
+        let fence = if fence_unknown { "; the old primary may still be fenced" } else { "" };
+        let text = format!("recovery {id} was aborted and is being rolled back{fence}: {why}");
+        let server = aborted.old_primary.address.to_string();
+        self.audit(context, EventKind::Undoing, Some(&aborted.cluster), Some(server), Some(id), text);
         Ok(Done { id: Some(id), ..Done::default() })
     }
 
-    /// Ends the holder of the slot in the command that starts recovery `by`, which takes what is left of its undoing over.
+    /// Ends the recovery that holds the lock, as part of starting recovery `by`. The new recovery takes over
+    /// the unfinished rollback.
     pub(super) fn supersede(&mut self, context: &mut Context<'_>, holder: u64, by: u64) {
         let (now, wall) = (self.log_time_ms, context.command.wall_ms);
         let Some(recovery) = self.recoveries.get_mut(&holder).filter(|r| r.undoing()) else { return };
@@ -81,9 +82,9 @@ fn reason(recovery: &Recovery, by: u64) -> String {
     let why = recovery.undo.as_ref().map(|undo| undo.why.clone()).unwrap_or_default();
     match recovery.fence_unknown() {
         true => format!(
-            "{why}; superseded by recovery {by} while a fence of {} might still have landed",
+            "{why}; superseded by recovery {by} while a fence of {} could still take effect",
             recovery.old_primary.address
         ),
-        false => format!("{why}; superseded by recovery {by} while it was being undone"),
+        false => format!("{why}; superseded by recovery {by} during its rollback"),
     }
 }

@@ -1,4 +1,5 @@
-//! The call of a witness: the gate that every node judges alike, and its end.
+//! Starts and ends a canary check, in which one replica's IO thread is restarted to test an unresponsive
+//! primary.
 
 use super::{Context, Done, members::unknown};
 use crate::{
@@ -13,7 +14,7 @@ use crate::{
 };
 
 impl State {
-    /// Allowed only where a failover would be, were the primary dead: majority, slot, switches, pauses, blocks.
+    /// Starts a canary check. It needs a quorum, and is refused whenever an automatic failover would be.
     pub(super) fn call_witness(
         &mut self,
         context: &mut Context<'_>,
@@ -48,7 +49,8 @@ impl State {
         let address = member.address.to_string();
         self.cluster_mut(&call.cluster)?.witness = Some(witness);
         let text = format!(
-            "nothing proves whether the silent primary lives ({} voters): the receiver of {address} is restarted as a witness",
+            "{} voters cannot tell whether the unresponsive primary is alive; restarting the IO \
+             thread of {address} as a canary",
             nodes.len()
         );
         self.audit(context, EventKind::Witness, Some(&call.cluster), Some(address), None, text);
@@ -60,7 +62,7 @@ impl State {
         context: &mut Context<'_>,
         id: &ClusterId,
         call: u64,
-        said: &str,
+        result: &str,
     ) -> Result<Done, Refusal> {
         let witness = self.cluster_mut(id)?.witness.as_mut().filter(|w| w.id == call);
         let Some(witness) = witness else { return Err(unknown("witness", &call.to_string())) };
@@ -68,16 +70,17 @@ impl State {
             return Ok(Done::default());
         }
         let address = witness.target.address.to_string();
-        self.audit(context, EventKind::Witness, Some(id), Some(address), None, said.to_owned());
+        self.audit(context, EventKind::Witness, Some(id), Some(address), None, result.to_owned());
         Ok(Done::default())
     }
 
-    /// Why no witness may be called on this cluster at this log time, evidence apart.
+    /// Returns the refusal if no canary check may start in this cluster at this log time. The evidence is not
+    /// checked.
     pub fn witness_allowed(&self, cluster: &Cluster, log_now_ms: u64) -> Option<Refusal> {
-        let no = |why: String| Some(Refusal::NoWitness { why });
+        let refuse = |why: String| Some(Refusal::NoWitness { why });
         let pause_ms = self.policy_of(&cluster.id).witness_pause_ms;
         if pause_ms == 0 {
-            return no("policy `witness_pause_ms` is 0".into());
+            return refuse("policy `witness_pause_ms` is 0".into());
         }
         let held = self.slot_refusal(cluster, Kind::Switchover);
         let paused = held.or_else(|| self.automatic_pause(cluster));
@@ -86,35 +89,41 @@ impl State {
         }
         let last = cluster.witness.as_ref()?;
         if !last.settled {
-            return no(format!("the receiver of {} is not seen started again", last.target.address));
+            return refuse(format!(
+                "the IO thread of the previous canary, {}, has not been seen running again",
+                last.target.address
+            ));
         }
         if !last.answered {
-            return no(format!(
-                "{} was asked already, and the primary was not heard since",
+            return refuse(format!(
+                "{} was already restarted, and the primary has not responded since",
                 last.target.address
             ));
         }
         let left_ms = last.at_ms.saturating_add(pause_ms).saturating_sub(log_now_ms);
         (left_ms > 0).then_some(())?;
-        no(format!("{} was asked a moment ago; the next may be in {left_ms} ms", last.target.address))
+        refuse(format!(
+            "{} was restarted recently; the next check is allowed in {left_ms} ms",
+            last.target.address
+        ))
     }
 
-    /// Whether this replica may be the witness: what the record says against it.
+    /// Checks that the recorded state allows this replica to be the canary.
     pub fn witness_fits(
         &self,
         cluster: &Cluster,
         replica: &ServerId,
         candidate: &ServerId,
     ) -> Result<(), String> {
-        let member = cluster.members.get(replica).ok_or_else(|| format!("no member {replica}"))?;
+        let member = cluster.members.get(replica).ok_or_else(|| format!("{replica} is not a member"))?;
         if !cluster.members.contains_key(candidate) {
-            return Err(format!("no member {candidate}"));
+            return Err(format!("{candidate} is not a member"));
         }
         if replica == candidate {
             return Err("it is the preferred candidate".into());
         }
         if member.source.is_none() || member.source != cluster.primary {
-            return Err("it is no direct replica of the primary".into());
+            return Err("it is not a direct replica of the primary".into());
         }
         if member.state != MemberState::Normal || member.channels != 1 {
             return Err("it is not in service, or has several sources".into());
@@ -126,7 +135,8 @@ impl State {
             let left = ackers.iter().filter(|acker| *acker != replica).count();
             if left < *acks as usize {
                 return Err(format!(
-                    "a commit waits for {acks} acknowledgements, and {left} ackers would be left"
+                    "a commit waits for {acks} acknowledgements, and only {left} semi-sync replicas \
+                     would be left"
                 ));
             }
         }

@@ -1,4 +1,4 @@
-//! What kind of change each is: since when it is understood, whether servers are changed on account of it, and its name.
+//! Properties of each kind of change: its feature level, whether it starts work on servers, and its name.
 
 use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
 use crate::core::replicated::state::{
@@ -6,8 +6,8 @@ use crate::core::replicated::state::{
 };
 
 impl Change {
-    /// The feature level that brought it: it may be proposed once every voter understands that (a node that
-    /// meets a command it does not know stops).
+    /// Returns the feature level that introduced the change. It may be proposed only once every voter
+    /// supports that level, because a node stops when it meets an unknown command.
     pub fn level(&self) -> u32 {
         match self {
             Self::SetPolicy { policy, .. } => policy.level(),
@@ -29,12 +29,13 @@ impl Change {
             Self::AdvanceOperation { .. } | Self::UndoOperation { .. } | Self::FinishOperation { .. } => {
                 OPERATIONS_LEVEL
             }
-            // All that the first release knows. A later addition gets an arm of its own here.
+            // These are the commands of the first release. Every new command needs its own arm above.
             _ => FIRST_FEATURE_LEVEL,
         }
     }
 
-    /// Whether servers are changed on account of it: what a node that only observes never proposes.
+    /// Returns whether the change starts work on servers. A node that runs with `--observe-only` never
+    /// proposes such a change.
     pub fn begins_something(&self) -> bool {
         matches!(
             self,
@@ -42,7 +43,7 @@ impl Change {
         )
     }
 
-    /// Short name for logs.
+    /// Returns a short name for log lines.
     pub fn name(&self) -> &'static str {
         match self {
             Self::AdoptCluster { .. } => "adopt_cluster",

@@ -1,4 +1,4 @@
-//! The commands that start work on servers. Each carries everything that allows it.
+//! The commands that start work on servers. Each carries all the evidence that authorizes it.
 
 use std::collections::BTreeSet;
 
@@ -19,84 +19,82 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 
-/// The feature level that brought [`Chore::RebuildWithout`] and [`Chore::RenewAccount`].
+/// The feature level that introduced [`Chore::RebuildWithout`] and [`Chore::RenewAccount`].
 const REBUILD_LEVEL: u32 = 6;
 
-/// The start of a recovery or role-changing operation: everything that allows it.
+/// The command that starts a failover or switchover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StartRecovery {
     /// What kind.
     pub kind: Kind,
     /// Whose.
     pub cluster: ClusterId,
-    /// Class and code of the agreed problem (`None` code for a switchover).
+    /// The class of the agreed problem.
     pub class: Class,
-    /// See `class`.
+    /// The code of the agreed problem; `None` for a switchover.
     pub code: Option<Code>,
-    /// Primary epoch it was judged at.
+    /// The primary epoch that the verdicts refer to.
     pub epoch: u64,
-    /// Structure generation it was planned on.
+    /// The structure generation that the recovery was planned on.
     pub generation: u64,
-    /// The primary that is to be replaced.
+    /// The primary to replace.
     pub subject: ServerId,
-    /// The verdicts it relies on.
+    /// The verdicts that form the quorum.
     pub evidence: Vec<DatedVerdict>,
-    /// Whose receivers are stopped.
+    /// The replicas whose IO threads will be stopped.
     pub revoked: Vec<Revoked>,
-    /// Semi-sync in force: k and the ackers.
+    /// The number of acknowledgements that a commit waits for, and the semi-sync replicas; `None` without
+    /// semi-sync.
     pub semi_sync: Option<(u32, Vec<ServerId>)>,
-    /// Rules waived by an operator.
     pub waived: Vec<Waiver>,
-    /// Candidate wished for.
+    /// The candidate that the operator requested.
     pub to: Option<ServerId>,
-    /// Whether writers may be killed.
+    /// Whether a switchover may kill sessions that are writing.
     pub kill_writers: bool,
 }
 
-/// The call of a witness: everything that allows it.
+/// The command that starts a canary check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CallWitness {
-    /// Whose primary is silent.
     pub cluster: ClusterId,
-    /// Primary epoch it was judged at.
+    /// The primary epoch that the verdicts refer to.
     pub epoch: u64,
-    /// Structure generation it was planned on.
+    /// The structure generation that the check was planned on.
     pub generation: u64,
-    /// The silent primary.
+    /// The unresponsive primary.
     pub subject: ServerId,
-    /// The verdicts it relies on.
+    /// The verdicts that form the quorum.
     pub evidence: Vec<DatedVerdict>,
-    /// Whose receiver is restarted.
+    /// The canary replica, whose IO thread is restarted.
     pub replica: ServerId,
-    /// Who would be promoted: never the witness.
+    /// The server that a failover would promote. It is never used as the canary.
     pub candidate: ServerId,
 }
 
-/// The start of an operation: everything that allows it.
+/// The command that starts an operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StartOperation {
-    /// Whose servers.
     pub cluster: ClusterId,
-    /// Primary epoch it was planned at.
+    /// The primary epoch that the operation was planned in.
     pub epoch: u64,
-    /// What was asked for, in words.
+    /// A human-readable description of the request.
     pub wish: String,
-    /// Its jobs, stage by stage.
+    /// The jobs, grouped in stages.
     pub stages: Vec<Vec<Job>>,
-    /// Servers through which the others replicate: their own source may not change meanwhile.
+    /// Servers that the changed servers replicate through. Their source must not change during the operation.
     pub through: BTreeSet<ServerId>,
-    /// Servers that are taken out by it.
+    /// Servers that the operation drains.
     pub drained: BTreeSet<ServerId>,
-    /// Each job counts for itself: what one server cannot do takes nothing back on the others.
+    /// Whether the jobs are independent: a failure on one server does not roll back the others.
     #[serde(default)]
     pub each: bool,
-    /// Why it began by itself; nothing where somebody asked.
+    /// The evidence for an automatic repair; empty if an operator requested the operation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agreed: Vec<Agreement>,
 }
 
 impl StartOperation {
-    /// The feature level that brought the newest of its parts.
+    /// Returns the highest feature level that any part of the command needs.
     pub(super) fn level(&self) -> u32 {
         let level = |job: &Job| match &job.deed {
             Deed::Tend { chore: Chore::WaitForAcksBestEffort { .. }, .. } => DESIRED_STATE_LEVEL,
