@@ -1,5 +1,6 @@
-//! Verdicts of nodes to an agreed problem, or a typed refusal (P2). The same function judges at the leader
-//! before it proposes and in `apply` on every node, so that the evidence in the log is what was checked.
+//! Counts the nodes' verdicts to decide whether a failure has a quorum (P2). The leader runs this before it
+//! proposes a recovery, and every node runs it again in `apply`, so the evidence in the log is exactly what
+//! was checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,52 +15,49 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 
-/// A verdict as the leader held it when it proposed.
+/// A verdict with its age at the time of the proposal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DatedVerdict {
-    /// The verdict.
     pub verdict: Verdict,
-    /// Its age at the leader, milliseconds of CLOCK_BOOTTIME.
+    /// The age on the leader, in milliseconds of `CLOCK_BOOTTIME`.
     pub age_ms: u64,
 }
 
-/// What verdicts are judged about.
+/// The context in which verdicts on one primary are counted.
 #[derive(Debug, Clone)]
 pub struct Question<'a> {
-    /// Voters with the incarnation each is bound to.
+    /// The voters and their incarnations.
     pub voters: &'a BTreeMap<u64, String>,
-    /// Whose primary.
     pub cluster: &'a ClusterId,
-    /// At which epoch.
+    /// The primary epoch.
     pub epoch: u64,
     /// The primary.
     pub subject: &'a ServerId,
-    /// Oldest age that is fresh, milliseconds.
+    /// The maximum age of a verdict that counts.
     pub fresh_for_ms: u64,
-    /// Newest verdict applied from each node.
+    /// The newest verdict of each node in the replicated state.
     pub newest: Option<&'a BTreeMap<u64, Verdict>>,
 }
 
-/// What a majority says.
+/// A failure that a majority of the voters agree on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Agreed {
-    /// Its class.
     pub class: Class,
-    /// Its code: the one most of them name.
+    /// The code that most of the agreeing voters report.
     pub code: Code,
-    /// A majority of the voters hold hard evidence.
+    /// Whether a majority of the voters have hard evidence.
     pub hard: bool,
-    /// Who agrees.
+    /// The agreeing voters.
     pub nodes: BTreeSet<u64>,
 }
 
-/// Votes needed for a majority of `voters`.
+/// Returns the number of votes that form a majority of `voters`.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Judges the verdicts. Counts voters, never reporters: a learner, a stranger, a second verdict of the same node,
-/// a stale or blind one count for nobody.
+/// Returns the failure that a majority of the voters agree on. Each voter counts once. Verdicts from learners
+/// or unknown nodes, stale verdicts and verdicts without probe results do not count.
 pub fn agree(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> Result<Agreed, Refusal> {
     let mut counted: BTreeMap<u64, (&Verdict, Class, Code, bool)> = BTreeMap::new();
     let mut missing: BTreeMap<u64, String> =
@@ -104,15 +102,15 @@ pub fn agree(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> Result
         missing.insert(node, "sees stalled commits".to_owned());
         alive = Some((node, Code::PrimaryCannotCommit.to_string()));
     }
-    // The class with the most voters behind it; on a tie the highest class, which comes first in the order.
+    // Pick the class with the most votes. On a tie the more severe class, which is listed first, wins.
     let mut best: Option<(Class, Vec<u64>)> = None;
     for class in [Class::Primary, Class::Intermediate, Class::Settings] {
         let nodes: Vec<u64> = counted.iter().filter(|(_, v)| v.1 == class).map(|(n, _)| *n).collect();
-        if best.as_ref().is_none_or(|(_, most)| nodes.len() > most.len()) {
+        if best.as_ref().is_none_or(|(_, leading)| nodes.len() > leading.len()) {
             best = Some((class, nodes));
         }
     }
-    let (class, nodes) = best.expect("three classes were tried");
+    let (class, nodes) = best.expect("the list of classes is not empty");
     if nodes.len() < need {
         return Err(Refusal::NoMajority {
             have: nodes.len() as u32,
@@ -122,15 +120,16 @@ pub fn agree(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> Result
         });
     }
     let hard = nodes.iter().filter(|node| counted[node].3).count() >= need;
-    // Soft evidence must end without any answer, to any voter.
+    // Soft evidence is not enough if any voter still reaches the primary.
     if let (false, Some((node, what))) = (hard, alive) {
         return Err(Refusal::StillAnswers { node, what });
     }
     Ok(Agreed { class, code: most_named(&nodes, &counted), hard, nodes: nodes.into_iter().collect() })
 }
 
-/// Returns whether what was agreed may start an automatic failover now. Stalled commits may once a majority has seen them
-/// stalled for `stalled_for_ms` (policy `failover_stalled_commits_ms`), and never if that is 0.
+/// Returns whether the agreed failure may start an automatic failover now. Stalled commits may do so only
+/// after a majority has seen them for `stalled_for_ms` (policy `failover_stalled_commits_ms`), and never if
+/// that is 0.
 pub fn is_failover_due(
     agreed: &Agreed,
     voters: usize,
@@ -150,8 +149,8 @@ pub fn is_failover_due(
     stalled_for_ms > 0 && nodes.len() >= majority(voters)
 }
 
-/// Whether a majority of the voters each say, freshly and after an urgent round without any answer, that only a witness
-/// can tell; and nobody has an answer from the primary.
+/// Returns the voters that request a canary check, if they are a majority and no voter reaches the primary.
+/// Each needs a fresh verdict and a completed urgent probe round.
 pub fn agree_on_witness(
     question: &Question<'_>,
     dated_verdicts: &[DatedVerdict],
@@ -175,7 +174,7 @@ pub fn agree_on_witness(
                     if let Some(what) = answer_seen(question, dated) {
                         return Err(Refusal::StillAnswers { node: verdict.node, what });
                     }
-                    missing.insert(verdict.node, format!("says {}", verdict.label()));
+                    missing.insert(verdict.node, format!("its verdict is {}", verdict.label()));
                 }
             },
         }
@@ -192,7 +191,7 @@ pub fn agree_on_witness(
     }
 }
 
-/// Whether a majority of the voters each freshly call the primary healthy: what had failed answers again.
+/// Returns whether a majority of the voters have a fresh verdict that the primary is healthy again.
 pub fn is_over(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> bool {
     let healthy = |dated: &&DatedVerdict| {
         dated.verdict.finding == Finding::Healthy && attend(question, dated) == Ok(true)
@@ -202,15 +201,15 @@ pub fn is_over(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> bool
     nodes.len() >= majority(question.voters.len())
 }
 
-/// The weight of one verdict: class, code and hardness when it counts; `Ok(None)` when it is of no voter; the reason
-/// when it is a voter's and does not count.
+/// Returns the class, the code and the hardness of a verdict that counts. Returns `Ok(None)` for a verdict
+/// from a non-voter, and the reason for a voter's verdict that does not count.
 fn weigh(question: &Question<'_>, dated: &DatedVerdict) -> Result<Option<(Class, Code, bool)>, String> {
     if !attend(question, dated)? {
         return Ok(None);
     }
     match &dated.verdict.finding {
         Finding::Healthy => Err("sees no failure".into()),
-        Finding::Blind { why } => Err(format!("is blind: {why}")),
+        Finding::Blind { why } => Err(format!("has no usable probe results: {why}")),
         Finding::Failure { class: Class::None, code, .. } => {
             Err(format!("sees {code}, which needs no repair"))
         }
@@ -220,39 +219,39 @@ fn weigh(question: &Question<'_>, dated: &DatedVerdict) -> Result<Option<(Class,
         Finding::Failure { evidence, .. }
             if !evidence.hard && !evidence.urgent_round_done && !planted(Mistake::UrgentRoundNotAwaited) =>
         {
-            Err("has soft evidence and no finished urgent round".into())
+            Err("saw only timeouts and has not yet re-probed every server".into())
         }
         Finding::Failure { class, code, evidence } => Ok(Some((*class, *code, evidence.hard))),
     }
 }
 
-/// Whether the verdict is a voter's (`Ok(false)`: of no voter), fresh, its newest, and about this primary; else why it
-/// does not count.
+/// Returns `Ok(true)` if the verdict is a voter's newest, is fresh and concerns this primary. Returns
+/// `Ok(false)` for a non-voter, and otherwise the reason why the verdict does not count.
 fn attend(question: &Question<'_>, dated: &DatedVerdict) -> Result<bool, String> {
     let verdict = &dated.verdict;
     let Some(incarnation) = question.voters.get(&verdict.node) else {
         return Ok(false);
     };
     if incarnation != &verdict.incarnation {
-        return Err("its data directory is not the one that votes".into());
+        return Err("its data directory was replaced, so it has no vote".into());
     }
     if &verdict.cluster != question.cluster
         || verdict.epoch != question.epoch
         || &verdict.subject != question.subject
     {
-        return Err("judges another cluster, epoch or server".into());
+        return Err("its verdict is for another cluster, epoch or server".into());
     }
     if dated.age_ms > question.fresh_for_ms && !planted(Mistake::StaleVerdictAccepted) {
         return Err(format!("its verdict is {} ms old", dated.age_ms));
     }
     let newest = question.newest.and_then(|all| all.get(&verdict.node));
     if newest.is_some_and(|n| n.incarnation == verdict.incarnation && n.sequence > verdict.sequence) {
-        return Err("it has given a newer verdict".into());
+        return Err("it has sent a newer verdict".into());
     }
     Ok(true)
 }
 
-/// Whether a voter's fresh word says that the primary answers it.
+/// Returns the finding of a voter's fresh verdict, if that shows that the primary responds.
 fn answer_seen(question: &Question<'_>, dated: &DatedVerdict) -> Option<String> {
     let verdict = &dated.verdict;
     let about_this = &verdict.cluster == question.cluster

@@ -1,5 +1,5 @@
-//! Who is told what: an event of the log with what a program or a person wants to know of it, and when one that was not taken
-//! is told again. What it is told with is `publish`'s, the effects.
+//! Builds the notifications for sinks and hooks: which event goes where, with which details, and when it is
+//! retried. The top-level `publish` module does the delivery.
 
 pub mod orchestrator;
 pub mod pre_hooks;
@@ -21,56 +21,54 @@ use crate::{
     },
 };
 
-/// An event as it is told: the keys of `quorate events --json`, and the change of the primary that it belongs to.
+/// An event as sinks receive it: the keys of `quorate events --json`, and the recovery that the event belongs
+/// to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Event {
-    /// Its name: the same whenever the same event is told again.
+    /// The event's id. It stays the same when a delivery is repeated.
     pub key: String,
     /// What kind.
     pub kind: String,
-    /// Unix milliseconds.
+    /// The wall time in Unix milliseconds.
     pub time_ms: u64,
-    /// Whose, by id.
+    /// The cluster's id.
     pub cluster: Option<String>,
-    /// Its present alias.
+    /// The cluster's current alias.
     pub alias: Option<String>,
-    /// On which server.
+    /// The address of the affected server.
     pub server: Option<String>,
-    /// Who did it.
+    /// The operator who caused the event, or `quorate`.
     pub by: String,
     /// A description that starts with the cluster's name, if the event belongs to a cluster.
     pub text: String,
-    /// The change of the primary.
     pub recovery: Option<Change>,
 }
 
-/// The change of a primary that an event belongs to, as far as it has come.
+/// The current state of the failover or switchover that an event belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Change {
-    /// Its id.
     pub id: u64,
     /// `failover`, `forced` or `switchover`.
     pub kind: Kind,
     /// `running`, `succeeded`, `failed` or `cancelled`.
     pub state: &'static str,
-    /// Code of the problem that it repairs.
+    /// The code of the problem that caused the failover.
     pub code: Option<String>,
-    /// Epoch that the cluster has, or will have, by it.
+    /// The primary epoch that the recovery starts if it succeeds.
     pub epoch: u64,
-    /// The primary before.
     pub old_primary: String,
-    /// The one after, once it serves writes.
+    /// The new primary, once it accepts writes.
     pub new_primary: Option<String>,
     /// Transactions known to be lost.
     pub lost: String,
-    /// Who was left behind.
+    /// The replicas that were not pointed at the new primary.
     pub left_behind: Vec<String>,
-    /// Why it ended as it did.
+    /// A description of the result.
     pub reason: String,
 }
 
 impl Event {
-    /// What is told of an entry of the audit trail.
+    /// Builds the event for an audit entry.
     pub fn of(state: &State, entry: &AuditEntry) -> Self {
         let cluster = entry.cluster.as_ref();
         let recovery = entry.recovery.and_then(|id| state.recoveries.get(&id));
@@ -113,27 +111,26 @@ impl Change {
     }
 }
 
-/// Whether the new primary is the cluster's.
+/// Returns whether the recovery's candidate has become the primary.
 fn serves(recovery: &Recovery) -> bool {
     recovery.phase == Phase::Published || recovery.ending == Some(Ending::Succeeded)
 }
 
-/// What a sink is told next.
+/// An event with everything that is needed to deliver it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
-    /// The event.
     pub id: EventId,
-    /// Whose it is.
+    /// `None` for an event about the whole group.
     pub cluster: Option<ClusterId>,
-    /// The cluster's primary by now.
+    /// The cluster's current primary.
     pub primary: Option<Primary>,
-    /// As JSON says it.
+    /// The JSON payload.
     pub event: Event,
-    /// As orchestrator's hooks know it.
+    /// The placeholders and environment variables of orchestrator's hooks.
     pub names: orchestrator::Names,
 }
 
-/// The next event of a sink, behind `seen` at least.
+/// Returns a sink's next notification after both its cursor and `seen`.
 pub fn next(state: &State, name: &str, seen: EventId) -> Option<Next> {
     let (sink, cursor) = (state.policy.sinks.get(name)?, state.cursors.get(name)?);
     Some(Next::of(state, state.next_event(sink, seen.max(*cursor))?))
@@ -214,10 +211,10 @@ pub fn question(state: &State, cluster: &Cluster, code: Code, wall_ms: u64) -> N
     pre_hooks::Occasion::failover(cluster, code).input(state, cluster, wall_ms)
 }
 
-/// Every primary that a sink is told of.
+/// Returns the primaries of all clusters that a sink subscribes to.
 pub fn primaries(state: &State, sink: &Sink) -> Vec<Primary> {
-    let its = state.clusters.values().filter(|cluster| state.of_its_clusters(sink, Some(&cluster.id)));
-    its.filter_map(primary).collect()
+    let selected = state.clusters.values().filter(|cluster| state.of_its_clusters(sink, Some(&cluster.id)));
+    selected.filter_map(primary).collect()
 }
 
 /// Returns the primary of a cluster as a store holds it.

@@ -1,191 +1,170 @@
-//! Why something was not done. A refusal precedes the first statement, changes nothing, and holds its numbers (P7).
+//! The reasons why a request is refused. A refusal happens before the first statement is sent, changes
+//! nothing, and includes the relevant numbers (P7).
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::server::{ClusterId, ServerId};
 
-/// One candidate, and why it was chosen or passed over.
+/// One possible candidate, with the reason why it was or was not chosen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Considered {
     /// Who.
     pub server: ServerId,
-    /// Its address, for the reader.
     pub address: String,
-    /// Chosen.
     pub chosen: bool,
-    /// Why, in one sentence with numbers.
+    /// The reason, with the relevant numbers.
     pub why: String,
 }
 
-/// What [`Refusal::Outdated`] calls the record of who replicates from whom.
+/// The value of `what` in [`Refusal::Outdated`] when the recorded topology has changed.
 pub const GENERATION: &str = "structure generation";
 
-/// Typed reasons; `reason()` is the stable name that clients see.
+/// The reason for a refusal. [`Refusal::reason`] returns the stable name that clients see.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// Fewer than a majority of the voters hold a fresh verdict that names this failure.
-    #[error("{have} of {voters} voters agree, {need} are needed{}", missing_text(.missing))]
+    /// Fewer than a majority of the voters have a fresh verdict for this failure.
+    #[error("no quorum: {have} of {voters} voters agree, {need} are needed{}", missing_text(.missing))]
     NoMajority {
-        /// Voters that agree.
         have: u32,
-        /// Voters needed.
         need: u32,
-        /// Voters in all.
         voters: u32,
-        /// Why each other voter does not count.
+        /// The other voters, each with the reason why it does not count.
         missing: Vec<(u64, String)>,
     },
-    /// A voter has an answer from the server.
-    #[error("node {node} has an answer from the primary ({what}), so it is not dead")]
+    /// A voter can still reach the primary.
+    #[error("the primary is not dead: it still responds to node {node} ({what})")]
     StillAnswers {
-        /// Which node.
         node: u64,
-        /// What it saw.
+        /// The node's finding.
         what: String,
     },
-    /// The slot of the cluster is held.
-    #[error("{what} {id} of this cluster is running; wait for its end")]
+    /// Another recovery holds the cluster's recovery lock.
+    #[error("{what} {id} is still running in this cluster; wait until it ends")]
     SlotHeld {
         /// `recovery` or `switchover`.
         what: String,
-        /// Its id.
         id: u64,
     },
-    /// An anti-flapping block stands.
+    /// The cluster is in the cooldown after a failover.
     #[error(
         "a block stands since recovery {recovery}, for another {left_s} s of log time; acknowledge it with `quorate ack {recovery} --comment ...`"
     )]
     ClusterBlocked {
-        /// The recovery it came from.
+        /// The recovery that started the cooldown.
         recovery: u64,
-        /// Seconds left.
         left_s: u64,
     },
-    /// A recovery did not complete a moment ago.
-    #[error("{attempts} attempts did not complete; the next starts in {left_ms} ms at the earliest")]
+    /// The cluster is in the backoff after an unsuccessful failover.
+    #[error(
+        "backing off after {attempts} unsuccessful failover attempt(s); the next is allowed in {left_ms} ms"
+    )]
     BackOff {
-        /// Attempts since the last that completed.
+        /// The number of unsuccessful attempts since the last successful recovery.
         attempts: u32,
-        /// Milliseconds left.
         left_ms: u64,
     },
-    /// Too many recoveries in the fleet.
+    /// Too many automatic failovers have started recently across all clusters.
     #[error(
-        "the fleet-wide breaker stands: {count} recoveries in the last {window_s} s (at most {limit}); look for a common cause, then acknowledge them"
+        "the circuit breaker has tripped: {count} failovers across all clusters in the last \
+         {window_s} s (limit {limit}); look for a common cause, then acknowledge them"
     )]
-    Breaker {
-        /// How many.
-        count: u32,
-        /// How many are allowed.
-        limit: u32,
-        /// In what time, seconds.
-        window_s: u64,
-    },
-    /// Switched off.
-    #[error("recoveries are disabled {scope} by {by}: {why}")]
+    Breaker { count: u32, limit: u32, window_s: u64 },
+    /// Automatic recoveries are disabled, excluded by policy or in observe mode.
+    #[error("automatic recoveries are off {scope} (set by {by}): {why}")]
     RecoveriesDisabled {
         /// `globally` or `for this cluster`.
         scope: String,
-        /// Who.
+        /// The operator who set the switch, or `policy`.
         by: String,
         /// Why.
         why: String,
     },
-    /// The server is in downtime.
+    /// The primary is in downtime.
     #[error("the primary is in downtime, owner {by}: {why}; {left_s} s left")]
     Downtime {
         /// Who.
         server: ServerId,
-        /// Owner.
         by: String,
         /// Why.
         why: String,
-        /// Seconds left.
         left_s: u64,
     },
     /// The cluster is in maintenance.
     #[error("the cluster is in maintenance, owner {by}: {why}; {left_s} s left")]
     Maintenance {
-        /// Owner.
         by: String,
         /// Why.
         why: String,
-        /// Seconds left.
         left_s: u64,
     },
-    /// What it was planned on has changed.
-    #[error("the cluster changed meanwhile ({what} {then}, now {now}); look again")]
+    /// The request was planned on a state that has since changed.
+    #[error("the {what} changed from {then} to {now} in the meantime; try again")]
     Outdated {
-        /// What changed.
+        /// The name of the counter that changed.
         what: String,
-        /// As planned.
         then: u64,
-        /// As it is.
         now: u64,
     },
-    /// A replica may not be restarted as a witness.
-    #[error("no receiver is restarted as a witness: {why}")]
-    NoWitness {
-        /// Why not.
-        why: String,
-    },
-    /// A name that nobody knows.
-    #[error("no {what} `{name}`{}", suggest(.near))]
+    /// A canary check is not allowed.
+    #[error("no replica can be restarted as a canary: {why}")]
+    NoWitness { why: String },
+    /// No object has this name.
+    #[error("unknown {what} `{name}`{}", suggest(.near))]
     Unknown {
         /// `cluster`, `server`, `recovery`, ...
         what: String,
-        /// As given.
         name: String,
-        /// Near names.
+        /// Similar names to suggest.
         near: Vec<String>,
     },
-    /// It exists already.
-    #[error("{what} `{name}` exists already{}", in_cluster(.cluster))]
+    /// An object with this name already exists.
+    #[error("{what} `{name}` already exists{}", in_cluster(.cluster))]
     Exists {
-        /// What.
+        /// `cluster`, `alias` or `server`.
         what: String,
-        /// Its name.
         name: String,
-        /// Where.
+        /// The cluster that has the object.
         cluster: Option<ClusterId>,
     },
-    /// The recovery is not in a phase for this, or not this node's.
-    #[error("recovery {recovery} is {is}; this needs {needs}")]
+    /// The recovery is in the wrong phase for the command, or belongs to another leader.
+    #[error("recovery {recovery} is {is}, but must be {needs}")]
     WrongPhase {
         /// Which.
         recovery: u64,
-        /// As it is.
+        /// The current phase and owner.
         is: String,
-        /// As needed.
+        /// The required state.
         needs: String,
     },
-    /// Nobody can be promoted.
+    /// No server can be promoted.
     #[error("no server can be promoted: {}", considered_text(.considered))]
     NoSafeCandidate {
-        /// Each member with its reason.
+        /// Each member, with the reason why it cannot be promoted.
         considered: Vec<Considered>,
     },
     /// Acknowledged transactions may be lost.
     #[error("acknowledged transactions may be lost: {why}")]
     PossibleDataLoss {
-        /// Why, with the sets or numbers.
+        /// The reason, with the GTID sets or numbers.
         why: String,
     },
-    /// Semi-sync could not go on, and policy forbids to go on without.
+    /// The new primary would have too few semi-sync replicas, and policy forbids promoting it without
+    /// semi-sync.
     #[error(
-        "{} would be promoted without semi-sync: a commit waits for {acks} acknowledgements and {left} ackers are left for it; policy key `on_too_few_ackers` is refuse",
+        "{} would be promoted without semi-sync: a commit waits for {acks} acknowledgements, but \
+         only {left} semi-sync replicas are left, and policy `on_too_few_ackers` is `refuse`",
         .candidate
     )]
     TooFewAckers {
-        /// Address of the candidate.
+        /// The address of the candidate.
         candidate: String,
-        /// Acknowledgements a commit waits for.
+        /// The number of acknowledgements that a commit waits for.
         acks: u32,
-        /// Ackers left.
+        /// The number of remaining semi-sync replicas.
         left: u32,
     },
-    /// Taking servers out would leave fewer semi-sync replicas than a commit waits for.
+    /// A drain would leave fewer semi-sync replicas than a commit waits for.
     #[error("{why}")]
     DrainLeavesTooFewAckers {
         /// The numbers, and what to do instead.
@@ -199,48 +178,43 @@ pub enum Refusal {
         /// The number and the names of the transactions.
         transactions: String,
     },
-    /// Sessions that would stretch the pause of a switchover.
+    /// Running statements would prolong the write pause of a switchover.
     #[error("{sessions}")]
     LongStatement {
-        /// Which sessions, in words.
+        /// A description of the sessions.
         sessions: String,
     },
-    /// Servers that cannot replicate from whom they were wished to.
+    /// Some servers cannot replicate from the requested source.
     #[error("{}", .each.join("; "))]
     CannotFollow {
-        /// Each with its reason, in a sentence with numbers.
+        /// One sentence for each server.
         each: Vec<String>,
     },
-    /// Something else is at work on the server.
-    #[error("{server} is held by {by}; wait for its end")]
+    /// An operation, a rejoin task or a maintenance lock is using the server.
+    #[error("{server} is locked by {by}; wait until that ends")]
     Held {
-        /// Its address.
+        /// The address of the server, or `cluster`.
         server: String,
-        /// By what.
+        /// A description of the lock's holder.
         by: String,
     },
-    /// Somebody who is asked before a failover said no.
-    #[error("command `{by}` is asked first, and says no: {why}")]
+    /// A pre-failover hook rejected the failover.
+    #[error("pre-failover hook `{by}` rejected the request: {why}")]
     Vetoed {
-        /// Its name in the nodes' files.
+        /// The command's name in the nodes' configuration files.
         by: String,
-        /// What it said.
+        /// The hook's message.
         why: String,
     },
-    /// This node changes no server.
-    #[error("this node was started with --observe-only: it changes no server")]
+    /// The node runs with `--observe-only`.
+    #[error("this node was started with --observe-only and does not change servers")]
     OnlyObserves,
-    /// An argument that makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// A command of a newer version.
-    #[error("this needs feature level {needs}; the group runs {has}: upgrade every voter first")]
-    FeatureLevel {
-        /// Needed.
-        needs: u32,
-        /// Replicated level.
-        has: u32,
-    },
+    /// The command is not supported by all voters.
+    #[error("this needs feature level {needs}, but the group is at level {has}; upgrade every voter first")]
+    FeatureLevel { needs: u32, has: u32 },
 }
 
 fn missing_text(nodes: &[(u64, String)]) -> String {
@@ -262,7 +236,7 @@ fn considered_text(considered: &[Considered]) -> String {
 }
 
 impl Refusal {
-    /// Stable upper-case name for clients (`ErrorInfo.reason`).
+    /// Returns the stable upper-case name that clients see (`ErrorInfo.reason`).
     pub fn reason(&self) -> &'static str {
         match self {
             Self::NoMajority { .. } => "NO_MAJORITY_VERDICT",

@@ -1,4 +1,5 @@
-//! Values for tests: a cluster of `db1` (the primary) and replicas of it, all healthy. A test changes what it is about.
+//! Test fixtures: a healthy cluster with primary `db1` and its replicas. Each test changes the values that it
+//! is about.
 
 use std::collections::BTreeSet;
 
@@ -21,34 +22,34 @@ use crate::{
     },
 };
 
-/// Server `n` by its identity.
+/// Returns the id of server `n`.
 pub fn id(n: u32) -> ServerId {
     ServerId(format!("00000000-0000-0000-0000-{n:012}"))
 }
 
-/// The identity itself; MariaDB has no uuid.
+/// Returns the identity of server `n`. MariaDB has no UUID.
 pub fn identity(flavor: Flavor, n: u32) -> Identity {
     let server_uuid = (flavor == Flavor::MySql).then(|| id(n).0);
     Identity { flavor, server_uuid, server_id: n, server_uid: None }
 }
 
-/// `dbN:3306`.
+/// Returns `dbN:3306`.
 pub fn address(n: u32) -> Address {
     Address::new(format!("db{n}"), 3306)
 }
 
-/// A MySQL set.
+/// Parses a MySQL GTID set.
 pub fn set(text: &str) -> GtidSet {
     GtidSet::parse(Flavor::MySql, text).unwrap()
 }
 
-/// What voters remember that saw these servers, which hold nothing yet, caught up since they were started.
+/// Returns empty GTID watermarks for servers that a voter has seen caught up since they started.
 pub fn caught_up(servers: impl IntoIterator<Item = u32>) -> Marks {
     let mark = Remembered { held: GtidSet::empty(Flavor::MySql), caught_up: BTreeSet::from([1]) };
     servers.into_iter().map(|n| (id(n), mark.clone())).collect()
 }
 
-/// A member; all but the first replicate from it.
+/// Returns member `n`. Every other member replicates from member 1.
 pub fn member(flavor: Flavor, n: u32) -> Member {
     Member {
         server: id(n),
@@ -63,7 +64,7 @@ pub fn member(flavor: Flavor, n: u32) -> Member {
     }
 }
 
-/// Cluster `c` of that many members, nothing known of its durability.
+/// Returns the asynchronous cluster `c` with this number of members.
 pub fn cluster(flavor: Flavor, members: u32) -> Cluster {
     Cluster {
         primary: Some(id(1)),
@@ -72,7 +73,7 @@ pub fn cluster(flavor: Flavor, members: u32) -> Cluster {
     }
 }
 
-/// A failover of [`cluster`] away from its primary, of which nothing was done yet.
+/// Returns a failover of [`cluster`] that has just started.
 pub fn recovery(flavor: Flavor) -> Recovery {
     Recovery {
         id: 0,
@@ -109,7 +110,7 @@ pub fn recovery(flavor: Flavor) -> Recovery {
     }
 }
 
-/// Standing order 7, on MySQL server `n`, which was replaced and is fenced.
+/// Returns rejoin task 7 for MySQL server `n`, which was replaced and is fenced.
 pub fn order(n: u32) -> StandingOrder {
     StandingOrder {
         id: 7,
@@ -124,7 +125,7 @@ pub fn order(n: u32) -> StandingOrder {
     }
 }
 
-/// A channel that receives from `source` and is up to date.
+/// Returns a running, up-to-date channel from `source`.
 pub fn channel(flavor: Flavor, source: u32) -> Channel {
     Channel {
         name: String::new(),
@@ -150,7 +151,8 @@ pub fn channel(flavor: Flavor, source: u32) -> Channel {
     }
 }
 
-/// What a probe of member `n` says: the first takes writes, the others are read-only and replicate from it.
+/// Returns a probe result of member `n`. Member 1 is writable; the others are read-only and replicate from
+/// it.
 pub fn facts(flavor: Flavor, n: u32) -> ServerFacts {
     let replica = n > 1;
     let of_mysql = |value: bool| (flavor == Flavor::MySql).then_some(value);
@@ -188,7 +190,8 @@ fn version(flavor: Flavor) -> &'static str {
     }
 }
 
-/// The verdict of a node that saw `db1` refuse its connections, and its three replicas lose it.
+/// Returns the verdict of a node that saw `db1` refuse connections and all three replicas lose their
+/// connection to it.
 pub fn dead(node: u64) -> DatedVerdict {
     let evidence = Evidence {
         primary: PrimarySign::Gone { how: "refused".into() },

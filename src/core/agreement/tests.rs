@@ -1,4 +1,4 @@
-//! Each rule of agreement, one test a rule.
+//! One test for each quorum rule.
 
 use super::*;
 use crate::core::analysis::Evidence;
@@ -41,7 +41,7 @@ fn says(node: u64, finding: Finding) -> DatedVerdict {
     }
 }
 
-/// The question that these tests ask, put to `judge`.
+/// Calls `judge` with the vote context that these tests share.
 fn ask<T>(newest: Option<&BTreeMap<u64, Verdict>>, judge: impl FnOnce(&Question<'_>) -> T) -> T {
     let (voters, cluster, subject) = (voters(), ClusterId("c".into()), ServerId("p".into()));
     judge(&Question {
@@ -73,13 +73,13 @@ fn a_majority_of_hard_verdicts_agrees() {
 }
 
 #[test]
-fn one_observer_is_never_enough_however_often_it_says_so() {
+fn repeated_verdicts_of_one_node_count_once() {
     let once = says(2, failure(true, true));
     assert!(matches!(judge(&[once.clone(), once]), Err(Refusal::NoMajority { have: 1, need: 2, .. })));
 }
 
 #[test]
-fn learners_and_strangers_count_for_nobody() {
+fn non_voters_and_wiped_nodes_do_not_count() {
     let stranger = says(9, failure(true, true));
     assert!(judge(&[says(1, failure(true, true)), stranger]).is_err());
     let mut wiped = says(2, failure(true, true));
@@ -112,13 +112,13 @@ fn a_verdict_older_than_the_newest_applied_does_not_count() {
 }
 
 #[test]
-fn soft_evidence_needs_a_finished_urgent_round_of_each() {
+fn soft_evidence_needs_a_finished_urgent_round_on_each_node() {
     assert!(judge(&[says(1, failure(false, true)), says(2, failure(false, false))]).is_err());
     assert!(!judge(&[says(1, failure(false, true)), says(2, failure(false, true))]).unwrap().hard);
 }
 
 #[test]
-fn any_voters_answer_ends_soft_evidence_but_not_hard() {
+fn one_healthy_verdict_overrides_soft_evidence_but_not_hard_evidence() {
     let soft = [says(1, failure(false, true)), says(2, failure(false, true)), says(3, Finding::Healthy)];
     assert!(matches!(judge(&soft), Err(Refusal::StillAnswers { node: 3, .. })));
     let hard = [says(1, failure(true, true)), says(2, failure(true, true)), says(3, Finding::Healthy)];
@@ -140,7 +140,7 @@ fn asks_for_witness(urgent: bool) -> Finding {
 }
 
 #[test]
-fn a_witness_is_called_on_the_word_of_a_majority_and_against_nobodys() {
+fn a_canary_check_needs_a_majority_and_no_healthy_verdict() {
     let (voters, cluster, subject) = (voters(), ClusterId("c".into()), ServerId("p".into()));
     let question = Question {
         voters: &voters,
@@ -154,19 +154,19 @@ fn a_witness_is_called_on_the_word_of_a_majority_and_against_nobodys() {
     let ask = |node| says(node, asks_for_witness(true));
     assert_eq!(judge(&[ask(1), ask(2)]), Ok(BTreeSet::from([1, 2])));
     assert!(matches!(judge(&[ask(1), ask(1)]), Err(Refusal::NoMajority { have: 1, .. })));
-    assert!(matches!(judge(&[ask(1), ask(9)]), Err(Refusal::NoMajority { have: 1, .. })), "a stranger");
+    assert!(matches!(judge(&[ask(1), ask(9)]), Err(Refusal::NoMajority { have: 1, .. })), "not a voter");
     let old = DatedVerdict { age_ms: 2_001, ..ask(2) };
     assert!(matches!(judge(&[ask(1), old]), Err(Refusal::NoMajority { have: 1, .. })));
     let unasked = says(2, asks_for_witness(false));
-    assert!(judge(&[ask(1), unasked]).is_err(), "no urgent round of its own");
+    assert!(judge(&[ask(1), unasked]).is_err(), "node 2 has not finished its urgent round");
     let healthy = says(3, Finding::Healthy);
     assert!(matches!(judge(&[ask(1), ask(2), healthy]), Err(Refusal::StillAnswers { node: 3, .. })));
-    // It is no vote for a failover.
+    // A request for a canary check is not a vote for a failover.
     assert!(agree(&question, &[ask(1), ask(2), ask(3)]).is_err());
 }
 
-/// Found by the simulation (seed 3000084): the primary was back and took writes, all voters called it healthy, and its
-/// replacement went on draining for seven seconds.
+/// Regression test for simulation seed 3000084. The primary was back and accepted writes, and all voters
+/// reported it healthy, but the candidate kept catching up for seven seconds.
 #[test]
 fn a_failure_is_over_when_a_majority_freshly_calls_the_primary_healthy() {
     let is_over =
@@ -174,7 +174,7 @@ fn a_failure_is_over_when_a_majority_freshly_calls_the_primary_healthy() {
     let healthy = |node| says(node, Finding::Healthy);
     assert!(is_over(&[healthy(1), healthy(3), says(2, failure(true, true))]));
     assert!(!is_over(&[healthy(1), says(2, failure(true, true))]), "one observer");
-    assert!(!is_over(&[healthy(1), healthy(1), healthy(9)]), "counted twice, and a stranger");
+    assert!(!is_over(&[healthy(1), healthy(1), healthy(9)]), "a duplicate and a non-voter");
     let old = DatedVerdict { age_ms: 3_000, ..healthy(2) };
     assert!(!is_over(&[healthy(1), old]), "stale");
     let mut later = healthy(2);

@@ -18,13 +18,15 @@ pub fn is_loopback(address: &Address) -> bool {
         || ip()
 }
 
-/// Returns the address at which other machines reach what the server at `by` calls `told`.
-pub fn as_others_dial(told: &Address, by: &Address) -> Address {
+/// Returns the address at which other machines reach the server that the server at `by` reports as
+/// `reported`.
+pub fn as_others_dial(reported: &Address, by: &Address) -> Address {
     // Servers on this very machine may each have their own loopback address and the same port.
-    let is_here = is_loopback(by) && [told, by].iter().all(|address| address.host.parse::<IpAddr>().is_ok());
-    match is_loopback(told) && !is_here {
-        true => Address::new(by.host.clone(), told.port),
-        false => told.clone(),
+    let is_here =
+        is_loopback(by) && [reported, by].iter().all(|address| address.host.parse::<IpAddr>().is_ok());
+    match is_loopback(reported) && !is_here {
+        true => Address::new(by.host.clone(), reported.port),
+        false => reported.clone(),
     }
 }
 

@@ -1,7 +1,8 @@
-//! Standing orders: a server is to be a read-only replica of the primary, and is not yet ([`Cause`] says why).
+//! Rejoin tasks, which the API calls standing orders. A task exists for a server that should be a read-only
+//! replica of the primary and is not yet. [`Cause`] gives the reason.
 //!
 //! ```text
-//! Waiting ──► Fenced ──► Rejoining ──► done (the order is revoked)
+//! Waiting ──► Fenced ──► Rejoining ──► done (the task is removed)
 //!               └──────► Quarantined
 //! ```
 //! `Waiting` allows every node to fence the server (P1). `Rejoining` allows the leader to point it at the primary.
@@ -10,57 +11,58 @@ use serde::{Deserialize, Serialize};
 
 use crate::{core::structure::Target, model::server::ClusterId};
 
-/// Why a server is not where it belongs.
+/// The reason why a server has a rejoin task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// It was the primary and was replaced, or was told to take writes by a recovery that failed.
+    /// The server was replaced as primary, or a failed recovery may have made it writable.
     #[default]
     Replaced,
-    /// It takes clients' writes beside the primary.
+    /// The server is writable although it is not the primary.
     Writable,
-    /// A change of the primary left it behind: it was down, locked, delayed or lagging.
+    /// A recovery did not point the server at the new primary, because it was down, locked, delayed or
+    /// lagging.
     LeftBehind,
 }
 
 impl Cause {
-    /// The one that the first release knows is not written.
+    /// Returns whether this is the only cause that the first release knows, which is not serialized.
     fn is_replaced(&self) -> bool {
         *self == Self::Replaced
     }
 
-    /// What such a server is called, at the beginning of a sentence about it.
+    /// Returns a description of such a server, for use as the subject of a sentence.
     pub fn subject(self) -> &'static str {
         match self {
-            Self::Replaced => "the returned old primary",
-            Self::Writable => "the server that took writes beside the primary",
+            Self::Replaced => "the old primary",
+            Self::Writable => "the replica that was writable",
             Self::LeftBehind => "the replica that was left behind",
         }
     }
 }
 
-/// How far a standing order has got.
+/// The progress of a rejoin task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "stage")]
 pub enum OrderStage {
-    /// The server has not answered yet; whoever hears it first fences it.
+    /// The server is not fenced yet. The first node that reaches it fences it.
     Waiting,
-    /// Seen read-only.
+    /// The server was confirmed read-only.
     Fenced,
-    /// Its set is contained: it may be pointed at the primary.
+    /// The primary has all of the server's transactions, so the server may be pointed at it.
     Rejoining,
-    /// It holds transactions that the cluster lacks, or lacks some of its own for good.
+    /// The server has errant transactions, or has permanently lost transactions that it wrote.
     Quarantined {
-        /// The errant set; empty where it lacks some of its own.
+        /// The errant GTID set; empty if the server has lost transactions instead.
         errant: String,
-        /// What is known about it.
+        /// Details, such as whether clients may have seen the transactions commit.
         why: String,
     },
-    /// It replicates again; the order is gone with this.
+    /// The server replicates again. The task is removed.
     Rejoined,
 }
 
-/// Why a server is quarantined, as the end of a sentence about it.
+/// Returns why a server is quarantined, as a phrase that follows the server's name.
 pub fn quarantine_text(errant: &str, why: &str) -> String {
     match errant.is_empty() {
         true => why.to_owned(),
@@ -68,33 +70,31 @@ pub fn quarantine_text(errant: &str, why: &str) -> String {
     }
 }
 
-/// See that a server takes no writes, then rejoin or quarantine it. Revoked by the command that makes that server a
-/// candidate or the primary.
+/// A committed task to fence a server and then rejoin or quarantine it. The command that makes the server a
+/// candidate or the primary cancels the task.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StandingOrder {
-    /// Log index of its issue.
+    /// The index of the log entry that created the task.
     pub id: u64,
     /// Whose.
     pub cluster: ClusterId,
-    /// On whom.
     pub target: Target,
-    /// Primary epoch from which it was replaced, or at which it was issued.
+    /// The primary epoch in which the server was replaced or the task was created.
     pub epoch: u64,
-    /// The recovery it came from; 0: none.
+    /// The recovery that caused the task, or 0.
     pub recovery: u64,
-    /// Whether semi-sync protected the cluster then: a tail that nobody received was never acknowledged.
+    /// Whether semi-sync protected the cluster at the time. If so, transactions that no replica received were
+    /// never acknowledged.
     pub semi_sync: bool,
-    /// How far it has got.
     pub stage: OrderStage,
-    /// Log time of its issue.
+    /// The log time at which the task was created.
     pub since_ms: u64,
-    /// Why it stands.
     #[serde(default, skip_serializing_if = "Cause::is_replaced")]
     pub cause: Cause,
 }
 
 impl StandingOrder {
-    /// The recovery it came from, if any.
+    /// Returns the recovery that caused the task, if any.
     pub fn of_recovery(&self) -> Option<u64> {
         (self.recovery != 0).then_some(self.recovery)
     }

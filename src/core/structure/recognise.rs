@@ -1,10 +1,13 @@
-//! Whether who answers at a member's address is that member (P11).
+//! Decides whether the server that responds at a member's address is that member (P11).
 //!
-//! A MySQL server brings a name of its own, `server_uuid`. MariaDB has none: `server_uid` is a hash of the first network card
-//! and the port, so that a container made anew changes it, and another server on the same machine may have the same. What a
-//! server holds tells more: the mark of its cluster is in its data ([`Claim`]), and reaches neither a stranger nor an empty
-//! server. A backup and a clone carry it, too, but not with the same `server_id` at the same address. A member that dies before
-//! its cluster has a mark is known by its transactions: whoever has seen it knows which it had written.
+//! MySQL identifies a server by `server_uuid`. MariaDB has only `server_uid`, a hash of the first network
+//! card and the port. It changes when a container is recreated, and another server on the same machine can
+//! have the same one.
+//!
+//! The data is better evidence. It contains the cluster's ownership marker ([`Claim`]), which an unrelated or
+//! empty server lacks. A backup or a clone has the marker too, but not with the same `server_id` at the same
+//! address. Before the cluster has a marker, a node that has probed the member recognizes it by the
+//! transactions that it wrote.
 
 use crate::model::{
     claim::Claim,
@@ -13,34 +16,34 @@ use crate::model::{
     server::{ClusterId, Flavor, Identity},
 };
 
-/// Who answers.
+/// The result of comparing a responding server with a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answerer {
-    /// The member.
+    /// The server is the member.
     Itself,
-    /// The member, and it says something else of itself than is on record: another network card, or none.
+    /// The server is the member, but its `server_uid` has changed or is missing.
     Moved,
-    /// Another server.
+    /// The server is not the member.
     Another,
 }
 
-/// A member that returns may have written so much after it was last seen, in its last moment and since. A stranger's numbers lie
-/// anywhere.
+/// The maximum number of transactions that a returning member may have written since it was last probed. An
+/// unrelated server's sequence numbers are unlikely to fall in this range.
 const UNSEEN_MAX: u64 = 100_000;
 
-/// What was last seen of a member, while it was known to be itself.
+/// Facts from the last probes in which the member's identity was verified.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Known {
-    /// The marks in its data.
+    /// The ownership markers in the member's data.
     claims: Vec<Claim>,
-    /// When that process was started.
+    /// The start time of the server process.
     started_at_s: Option<u64>,
-    /// All that it had executed (MariaDB).
+    /// The executed GTID set (MariaDB only).
     executed: Option<GtidSet>,
 }
 
 impl Known {
-    /// Takes in what the member says.
+    /// Updates the history from a probe of the member.
     pub fn learn(&mut self, facts: &ServerFacts) {
         if let Some(claims) = facts.claims.as_ref().filter(|_| facts.identity.flavor == Flavor::MariaDb) {
             self.claims.clone_from(claims);
@@ -51,12 +54,12 @@ impl Known {
         self.started_at_s = facts.started_at_s.or(self.started_at_s);
     }
 
-    /// Judges who answers, of a member that is bound to `bound`.
+    /// Compares the responding server with the member whose recorded identity is `bound`.
     pub fn who_answers(&self, bound: &Identity, seen: &ServerFacts) -> Answerer {
         let held = |claim: &Claim| self.claims.iter().any(|known| known.is(claim));
         let same_process =
             self.started_at_s.zip(seen.started_at_s).is_some_and(|(one, other)| is_same_start(one, other));
-        // Whoever drops the marks does not make another server of a running one.
+        // Dropping the markers on a running server does not make it a different server.
         let lost = !self.claims.is_empty() && !same_process;
         match who_answers(bound, seen, held, lost) {
             Answerer::Another if self.claims.is_empty() && self.wrote_it(bound, seen) => Answerer::Moved,
@@ -64,7 +67,8 @@ impl Known {
         }
     }
 
-    /// Whether `seen` holds what the member alone had written, all else that it had, and hardly more.
+    /// Returns whether `seen` has everything that the member had, including transactions that the member
+    /// wrote itself, and little more.
     fn wrote_it(&self, bound: &Identity, seen: &ServerFacts) -> bool {
         let Some(executed) = self.executed.as_ref().filter(|_| bound.is_alike(&seen.identity)) else {
             return false;
@@ -75,7 +79,8 @@ impl Known {
     }
 }
 
-/// The same for somebody who has not seen the member before: by the mark of its cluster alone.
+/// Identifies the responding server by the cluster's ownership marker alone, for a node that has never probed
+/// the member.
 pub fn of_cluster(cluster: &ClusterId, bound: &Identity, seen: &ServerFacts) -> Answerer {
     who_answers(bound, seen, |claim| claim.cluster == *cluster, false)
 }
@@ -84,19 +89,19 @@ fn who_answers(
     bound: &Identity,
     seen: &ServerFacts,
     is_own: impl Fn(&Claim) -> bool,
-    marked: bool,
+    marker_required: bool,
 ) -> Answerer {
-    let said = &seen.identity;
-    if bound.flavor != Flavor::MariaDb || !bound.is_alike(said) {
-        return if bound.matches(said) { Answerer::Itself } else { Answerer::Another };
+    let reported = &seen.identity;
+    if bound.flavor != Flavor::MariaDb || !bound.is_alike(reported) {
+        return if bound.matches(reported) { Answerer::Itself } else { Answerer::Another };
     }
-    let same_card = bound.server_uid == said.server_uid;
-    let has_mark = seen.claims.as_ref().map(|claims| claims.iter().any(is_own));
-    match (has_mark, same_card) {
+    let same_uid = bound.server_uid == reported.server_uid;
+    let has_marker = seen.claims.as_ref().map(|claims| claims.iter().any(is_own));
+    match (has_marker, same_uid) {
         (Some(true), true) => Answerer::Itself,
         (Some(true), false) => Answerer::Moved,
-        (Some(false), _) if marked => Answerer::Another,
-        _ if !bound.matches(said) => Answerer::Another,
+        (Some(false), _) if marker_required => Answerer::Another,
+        _ if !bound.matches(reported) => Answerer::Another,
         (_, true) => Answerer::Itself,
         (_, false) => Answerer::Moved,
     }
@@ -111,7 +116,7 @@ mod tests {
         Claim { group: "0f".into(), cluster: ClusterId(cluster.into()), says: String::new() }
     }
 
-    /// A MariaDB server 1 with that card, started then, whose data has these marks.
+    /// Returns the facts of MariaDB server 1 with this `server_uid`, start time and ownership markers.
     fn server(uid: Option<&str>, started_at_s: u64, marks: &[&str]) -> ServerFacts {
         let mut facts = samples::facts(Flavor::MariaDb, 1);
         facts.identity.server_uid = uid.map(str::to_owned);
@@ -121,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_with_another_network_card_is_known_by_what_it_holds() {
+    fn a_member_with_a_new_uid_is_recognized_by_its_marker() {
         let member = server(Some("a"), 10, &["c-1"]);
         let (bound, mut known) = (member.identity.clone(), Known::default());
         known.learn(&member);
@@ -129,7 +134,7 @@ mod tests {
             (Some("a"), &["c-1"][..], Answerer::Itself),
             (Some("b"), &["c-1"], Answerer::Moved),
             (None, &["c-1"], Answerer::Moved),
-            // An empty server, or a stranger's, on the same card: its uid is the member's.
+            // An empty or unrelated server on the same network card has the member's uid.
             (Some("a"), &[], Answerer::Another),
             (Some("a"), &["c-2"], Answerer::Another),
             (Some("b"), &[], Answerer::Another),
@@ -140,16 +145,12 @@ mod tests {
         }
         let mut other = server(Some("a"), 500, &["c-1"]);
         other.identity.server_id = 9;
-        assert_eq!(
-            known.who_answers(&bound, &other),
-            Answerer::Another,
-            "a clone of it has another server_id"
-        );
+        assert_eq!(known.who_answers(&bound, &other), Answerer::Another, "a clone has a different server_id");
     }
 
-    /// A cluster that was adopted a moment ago, or in whose schema Quorate may not write, has no mark.
+    /// A cluster has no marker if it was just discovered, or if Quorate may not write to its schema.
     #[test]
-    fn an_unmarked_member_with_another_network_card_is_known_by_its_transactions() {
+    fn an_unmarked_member_with_a_new_uid_is_recognized_by_its_transactions() {
         let with = |uid: &str, executed: &str| ServerFacts {
             executed: GtidSet::parse(Flavor::MariaDb, executed).unwrap(),
             ..server(Some(uid), 10, &[])
@@ -162,7 +163,7 @@ mod tests {
         assert_eq!(
             answers(with("b", "0-1-5000,0-2-40")),
             Answerer::Moved,
-            "it wrote on before it was fenced"
+            "the member kept writing until it was fenced"
         );
         for stranger in ["", "0-1-12", "0-1-9000000,0-2-40", "0-2-4711", "0-1-4711"] {
             assert_eq!(answers(with("b", stranger)), Answerer::Another, "{stranger}");
@@ -170,14 +171,14 @@ mod tests {
         let mut marked = with("b", "0-1-4711,0-2-40");
         marked.identity.server_id = 2;
         assert_eq!(answers(marked), Answerer::Another);
-        // A replica has written nothing of its own: a copy of it holds as much.
+        // A replica has written nothing itself, so it cannot be told from a copy.
         let mut replica = Known::default();
         replica.learn(&with("a", "0-2-40"));
         assert_eq!(replica.who_answers(&member.identity, &with("b", "0-2-40")), Answerer::Another);
     }
 
     #[test]
-    fn dropped_marks_make_no_stranger_of_a_running_server() {
+    fn a_running_server_is_recognized_after_its_markers_are_dropped() {
         let member = server(Some("a"), 10, &["c-1"]);
         let mut known = Known::default();
         known.learn(&member);
@@ -185,18 +186,18 @@ mod tests {
     }
 
     #[test]
-    fn who_has_not_seen_the_member_goes_by_the_mark_of_its_cluster() {
+    fn a_node_without_history_uses_the_cluster_marker() {
         let bound = server(Some("a"), 10, &[]).identity;
         let of = |uid, marks: &[&str]| of_cluster(&ClusterId("c-1".into()), &bound, &server(uid, 500, marks));
         assert_eq!(of(Some("b"), &["c-1"]), Answerer::Moved);
         assert_eq!(of(Some("b"), &["c-2"]), Answerer::Another);
         assert_eq!(of(Some("b"), &[]), Answerer::Another);
-        // A cluster that has no marks yet: the card is all there is.
+        // Without markers, only the uid can be compared.
         assert_eq!((of(Some("a"), &[]), of(None, &[])), (Answerer::Itself, Answerer::Moved));
     }
 
     #[test]
-    fn a_mysql_server_is_its_uuid_whatever_it_holds() {
+    fn a_mysql_server_is_identified_by_its_uuid_alone() {
         let member = samples::facts(Flavor::MySql, 1);
         let mut clone = member.clone();
         clone.claims = Some(vec![mark("c-1")]);
