@@ -1,5 +1,8 @@
-//! Work on servers that goes one step after the other, each chosen by how the last one ended: a job of an operation, a rejoin, a
-//! witness. Nothing of it outlives its leader: the next one begins it anew, and finds done what is done.
+//! Multi-step work on servers outside a promotion: a job of an operation, a rejoin, or the restart of a
+//! canary replica. Each step is chosen from the result of the previous one.
+//!
+//! A sequence's state is not replicated. A new leader starts it from the beginning and finds that some steps
+//! are already done.
 
 mod by_gtid;
 mod by_position;
@@ -18,35 +21,36 @@ use crate::{
     model::facts::ServerFacts,
 };
 
-/// Bound of one step, milliseconds.
+/// Default timeout of a step.
 const STEP_MS: u64 = 5_000;
-/// Bound of pointing a server, its connection included.
+/// Timeout for pointing a server at a source, including the time that it takes to connect.
 const POINT_MS: u64 = 15_000;
 
-/// Says what is done next.
+/// A state machine that tells the driver what to do next.
 pub trait Sequence: Send {
-    /// `last`: how the turn before ended; an empty report before the first. An error ends it, in a sentence.
+    /// Returns the next action. `last` is the result of the previous one, or an empty report on the first
+    /// call. An error ends the sequence with a human-readable reason.
     fn next(&mut self, last: Ended, now: &Now<'_>) -> Result<Turn, String>;
 }
 
-/// What a sequence may look at.
+/// Read-only data that the driver supplies to a sequence.
 pub struct Now<'a> {
-    /// As it is applied here.
+    /// The replicated state as applied on this node.
     pub state: &'a State,
-    /// This node's milliseconds.
+    /// This node's monotonic time in milliseconds.
     pub ms: u64,
 }
 
-/// What the driver does for it.
+/// The next action that the driver takes for a sequence.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Turn {
-    /// A step, within so many milliseconds.
+    /// Run a step, with a timeout in milliseconds.
     Run(Step, u64),
-    /// An entry of the log.
+    /// Commit a command to the Raft log.
     Commit(Change),
-    /// Nothing, for so many milliseconds.
+    /// Wait for this many milliseconds.
     Pause(u64),
-    /// Nothing any more: what was done, in words.
+    /// End the sequence successfully, with a human-readable summary.
     Done(String),
 }
 
@@ -59,7 +63,7 @@ impl Turn {
         Self::run(target, Action::ReadFacts, STEP_MS)
     }
 
-    /// For who needs to know only what a server holds and how it replicates.
+    /// Runs a step that reads only the server's GTID sets and replication state (see [`Step::brief`]).
     fn run_briefly(target: &Target, action: Action, within_ms: u64) -> Self {
         Self::Run(Step { brief: true, ..Step::new(target.clone(), action) }, within_ms)
     }
@@ -69,15 +73,15 @@ impl Turn {
     }
 }
 
-/// How a turn ended.
+/// The result of one action of a sequence.
 pub type Ended = Result<StepReport, NotDone>;
 
-/// A turn that was not seen done.
+/// An action that failed or whose result is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotDone {
-    /// In a sentence.
+    /// The human-readable reason.
     pub why: String,
-    /// It may have changed something, or still may.
+    /// Whether the action may have changed something, or still may.
     pub may_land: bool,
 }
 
@@ -87,19 +91,19 @@ impl From<NotDone> for String {
     }
 }
 
-/// What the server said at the end of the last step.
+/// Returns the facts that the server reported at the end of the last step.
 fn facts(last: Ended) -> Result<ServerFacts, String> {
-    last?.facts.map(|facts| *facts).ok_or_else(|| "the server gave no facts".to_owned())
+    last?.facts.map(|facts| *facts).ok_or_else(|| "the server did not report its state".to_owned())
 }
 
-/// Turns that are known beforehand; the first that fails ends them.
+/// A fixed list of actions, which stops at the first failure.
 struct Listed {
     turns: std::vec::IntoIter<Turn>,
 }
 
 impl Listed {
-    fn new(turns: Vec<Turn>) -> Self {
-        Self { turns: turns.into_iter() }
+    fn new(actions: Vec<Turn>) -> Self {
+        Self { turns: actions.into_iter() }
     }
 }
 

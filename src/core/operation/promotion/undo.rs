@@ -1,6 +1,9 @@
-//! Undoing: what was stopped is started again, what was fenced is opened, who was pointed elsewhere is pointed back.
-//! Says what could not be undone (P7). The replicas have a bounded time; the old primary has not: as long as a fence may
-//! still land there the recovery is not ended, and that server is shown as *fence unknown*. Only a failover supersedes it.
+//! The `Undo` stage, which rolls a recovery back: it starts stopped receivers, points moved replicas back and
+//! unfences the old primary. The final reason lists whatever could not be rolled back (P7).
+//!
+//! The work on the replicas has a deadline. The work on the old primary has none: while a fence can still
+//! take effect there, the recovery stays open and the server is shown as *fence unknown*. Only a new failover
+//! can supersede it.
 
 use crate::{
     core::{
@@ -16,40 +19,43 @@ use crate::{
     model::{gtid::GtidSet, server::ServerId},
 };
 
-/// How long the replicas may take before what could not be undone there is named.
+/// Deadline for the replicas. Steps that have not succeeded by then are listed in the final reason.
 const UNDO_MAX_MS: u64 = 15_000;
-/// Bound of one undo step.
+/// Timeout of one rollback step on a replica.
 const UNDO_STEP_MS: u64 = 4_000;
-/// Pause before a step that did not end well is tried again.
+/// Delay before a failed rollback step is retried.
 const UNDO_AGAIN_MS: u64 = 500;
-/// Bound of one step of opening the old primary; an attempt that ends is begun again.
+/// Timeout of one step of unfencing the old primary. A failed attempt is repeated.
 const REOPEN_MS: u64 = 1_500;
 
-/// A replica on which the undoing has not ended well so far.
+/// A rollback step on a replica that has not succeeded yet.
 #[derive(Debug, Clone)]
 pub(super) struct Unfinished {
-    /// What is to be done there.
     step: Step,
-    /// How the last attempt ended.
+    /// The result of the last attempt.
     end: String,
-    /// When the next one begins, monotonic milliseconds; `None` while one is under way.
+    /// When to retry, in monotonic milliseconds. `None` while a retry is running.
     next_ms: Option<u64>,
 }
 
 impl Machine {
     pub(super) fn start_undo(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
-        assert!(self.stage < Stage::Commit, "past its point of no return a recovery only goes forward");
+        assert!(
+            self.stage < Stage::Commit,
+            "a recovery must not be rolled back after its point of no return"
+        );
         self.cancel = Some(why.clone());
-        // What is still under way is not waited for, but for the fence: its end tells whether there is one.
+        // Ignore all running steps except the fence, whose result says whether the old primary must be
+        // unfenced.
         self.running.retain(|_, running| running.purpose == Purpose::Fence);
         self.enter(Stage::Undo, context.now_ms);
         let fence_unknown = self.fences.may_still_land();
         let mut effects =
             vec![Effect::Propose(Change::BeginUndo { recovery: self.recovery.id, why, fence_unknown })];
         for revoked in self.recovery.revoked.clone() {
-            let seen = self.sets.facts.contains_key(&revoked.target.server);
-            let forgotten = !seen && planted(Mistake::UndoForgetsUnknownStops);
-            if self.touched.contains(&revoked.target.server) && !forgotten {
+            let was_read = self.sets.facts.contains_key(&revoked.target.server);
+            let is_skipped = !was_read && planted(Mistake::UndoForgetsUnknownStops);
+            if self.touched.contains(&revoked.target.server) && !is_skipped {
                 let action = self.source_side_before(&revoked.target.server);
                 let action = action.or_else(|| self.delay_before(&revoked));
                 let action = action.unwrap_or_else(|| self.undo_action(&revoked, context));
@@ -60,8 +66,9 @@ impl Machine {
         effects
     }
 
-    /// A candidate whose semi-sync source side was switched on has it as before first: its applier would wait for
-    /// acknowledgements that no replica gives. What it was before a predecessor's doing is not known: then it is off.
+    /// Returns the action that restores the candidate's semi-sync source settings, if they were changed. It
+    /// must run first, or the applier would wait for acknowledgements that no replica sends. After a takeover
+    /// the earlier settings are unknown, so the source side is switched off.
     fn source_side_before(&self, server: &ServerId) -> Option<Action> {
         let decision =
             self.decision.as_ref().filter(|d| d.semi_sync_acks.is_some() && &d.candidate.server == server)?;
@@ -76,9 +83,10 @@ impl Machine {
         Some(Action::RestoreDelay { channel: revoked.channel.clone(), seconds })
     }
 
-    // ---- The old primary, on which a fence may have landed or may yet land.
+    // ---- The old primary, on which a fence may have taken effect or still may.
 
-    /// Begins an attempt to open it, where one is due: first the sessions of all nodes are seen gone.
+    /// Starts an attempt to unfence the old primary, if one is due. Its first step kills the other nodes'
+    /// sessions.
     fn reopen(&mut self, context: &Context<'_>) -> Option<Effect> {
         let fence_ms = if self.is_switchover() { 0 } else { self.policy.revoke_deadline_ms };
         if !self.fences.try_now(context.now_ms, fence_ms) {
@@ -97,15 +105,19 @@ impl Machine {
     ) -> Vec<Effect> {
         if end.is_done() && step.action == Action::KillPredecessors {
             if !self.fences.may_still_land() {
-                // Every fence was refused meanwhile: there is nothing to open.
+                // Every fence has been refused meanwhile, so there is nothing to undo.
                 self.fences.left_alone();
                 return self.maybe_finish_undo(context);
             }
             if self.fences.was_started_anew(&end) {
-                // It has taken writes of which nothing is known here, and may have lost them. It is what any primary is after a start.
-                let left = format!("{} was started anew since, and is left as it is", step.target.address);
-                if !self.not_undone.contains(&left) {
-                    self.not_undone.push(left);
+                // Since it was unfenced it may have accepted and then lost writes that this node knows
+                // nothing about. It is now treated like any other restarted primary.
+                let note = format!(
+                    "{} has restarted since it was unfenced and was left unchanged",
+                    step.target.address
+                );
+                if !self.not_undone.contains(&note) {
+                    self.not_undone.push(note);
                 }
                 self.fences.tried(&end, context.now_ms);
                 return self.maybe_finish_undo(context);
@@ -123,8 +135,8 @@ impl Machine {
         effects
     }
 
-    /// What the old primary wrote, as far as it or any member in service was seen to hold it: what stands on others is not
-    /// the cluster's.
+    /// Returns the transactions written by the old primary that were ever seen on it or on an in-service
+    /// member. Transactions that only other members have do not belong to the cluster.
     fn written_by_old_primary(&self, context: &Context<'_>) -> GtidSet {
         let Target { server: old, identity, .. } = &self.recovery.old_primary;
         let cluster = context.state.clusters.get(&self.recovery.cluster);
@@ -134,9 +146,11 @@ impl Machine {
         };
         let held = self.sets.facts.iter().filter(|(server, _)| in_service(server));
         let held = held.map(|(_, facts)| facts.in_hand());
-        let marks =
+        let watermarks =
             self.sets.marks.iter().chain(&context.known.marks).filter(|(server, _)| in_service(server));
-        let seen = held.chain(marks.map(|(_, mark)| mark.held.clone())).chain(self.sets.old_primary.clone());
+        let seen = held
+            .chain(watermarks.map(|(_, watermark)| watermark.held.clone()))
+            .chain(self.sets.old_primary.clone());
         seen.map(|set| set.written_by(identity))
             .reduce(|mut all, set| {
                 all.merge(&set);
@@ -147,25 +161,27 @@ impl Machine {
 
     // ---- The replicas.
 
-    /// Whoever may have been pointed at the candidate, or detached, is pointed back; the others' receivers start.
+    /// Returns the action that restores a replica. One that may have been moved or detached is pointed back.
+    /// For the others, starting the receiver is enough.
     fn undo_action(&self, revoked: &Revoked, context: &Context<'_>) -> Action {
         let options = self.way_home(&revoked.target.server, context);
-        // A predecessor may have gone further with one that was passed over since, and what this one superseded may have
-        // pointed anybody at a candidate of its own.
-        let before = self.moved.contains(&revoked.target.server)
+        // An earlier leader may have got further with a candidate that was later replaced, and a superseded
+        // recovery may have pointed any replica at its own candidate.
+        let moved_earlier = self.moved.contains(&revoked.target.server)
             || (self.resumed && !self.recovery.passed_over.is_empty());
-        // Read by this one, behind the end of the other's sessions: it follows its source still.
+        // This recovery read the replica after killing the other nodes' sessions, and it still had its
+        // original source.
         let stayed = self.sets.facts.get(&revoked.target.server).is_some_and(|facts| {
             let channel = facts.channels.iter().find(|channel| channel.name == revoked.channel);
             channel.is_some_and(|channel| channel.source == options.source)
         });
-        let moved = before
+        let moved = moved_earlier
             || (self.recovery.supersedes.is_some() && !stayed)
             || self.decision.as_ref().is_some_and(|d| {
-                let is = |server: &ServerId| server == &revoked.target.server;
-                is(&d.candidate.server)
-                    || d.ackers.iter().any(|a| is(&a.target.server))
-                    || d.special.catch_ups.iter().any(|catch_up| is(&catch_up.recipient))
+                let is_this_replica = |server: &ServerId| server == &revoked.target.server;
+                is_this_replica(&d.candidate.server)
+                    || d.ackers.iter().any(|a| is_this_replica(&a.target.server))
+                    || d.special.catch_ups.iter().any(|catch_up| is_this_replica(&catch_up.recipient))
             });
         let channel = revoked.channel.clone();
         match moved {
@@ -174,7 +190,8 @@ impl Machine {
         }
     }
 
-    /// To the old primary; of the second tier to the source on record.
+    /// Returns the options for a replica's original source: its recorded intermediate source, or else the old
+    /// primary.
     fn way_home(&self, server: &ServerId, context: &Context<'_>) -> SourceOptions {
         let old = &self.recovery.old_primary;
         let cluster = context.state.clusters.get(&self.recovery.cluster);
@@ -185,7 +202,7 @@ impl Machine {
         }
     }
 
-    /// A cut or a lost session is no reason to leave a replica as it is while there is time.
+    /// Handles the result of a rollback step on a replica. A failed step is retried while there is time.
     pub(super) fn undo_ended(
         &mut self,
         step: &Step,
@@ -194,12 +211,12 @@ impl Machine {
         context: &Context<'_>,
     ) -> Vec<Effect> {
         let server = &step.target.server;
-        let before = self.unfinished.remove(server);
-        let said = end.to_string();
-        let is_news = before.is_none_or(|before| before.end != said);
+        let previous = self.unfinished.remove(server);
+        let result = end.to_string();
+        let is_new = previous.is_none_or(|previous| previous.end != result);
         if !end.is_done() {
             let next_ms = Some(context.now_ms + UNDO_AGAIN_MS);
-            self.unfinished.insert(server.clone(), Unfinished { step: step.clone(), end: said, next_ms });
+            self.unfinished.insert(server.clone(), Unfinished { step: step.clone(), end: result, next_ms });
         }
         let restored = end.is_done()
             && matches!(step.action, Action::RestoreSemiSyncSource { .. } | Action::RestoreDelay { .. });
@@ -210,13 +227,13 @@ impl Machine {
             effects.push(self.run(Purpose::Undo, revoked.target, action, UNDO_STEP_MS));
         }
         effects.extend(self.maybe_finish_undo(context));
-        if is_news {
+        if is_new {
             effects.push(Effect::Record(vec![self.record(context, step, end, began_ms)]));
         }
         effects
     }
 
-    /// Tries again, where it is due, what did not end well on a replica.
+    /// Retries the failed rollback steps that are due.
     fn undo_again(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let mut due = Vec::new();
         for unfinished in self.unfinished.values_mut() {
@@ -235,16 +252,18 @@ impl Machine {
         }
         let mut effects: Vec<Effect> = self.reopen(context).into_iter().collect();
         let over_time = context.now_ms.saturating_sub(self.since_ms) > UNDO_MAX_MS;
-        // As long as it can end in time; or while the old primary is waited for anyway.
+        // Retry if the step can end before the deadline, or while the recovery waits for the old primary
+        // anyway.
         let in_time = context.now_ms.saturating_sub(self.since_ms) + UNDO_STEP_MS <= UNDO_MAX_MS;
         if in_time || self.fences.may_still_land() {
             effects.extend(self.undo_again(context));
         }
-        let again = !self.unfinished.is_empty() && in_time;
-        let replicas = (self.waiting_for(Purpose::Undo) && !over_time) || again;
-        // Nothing is sent to the old primary once the recovery has ended (P1): an attempt under way ends first.
-        let primary = self.fences.may_still_land() || self.waiting_for(Purpose::Reopen);
-        if replicas || primary || !self.undo_committed {
+        let will_retry = !self.unfinished.is_empty() && in_time;
+        let waits_for_replicas = (self.waiting_for(Purpose::Undo) && !over_time) || will_retry;
+        // Nothing may be sent to the old primary after the recovery has ended (P1), so a running attempt must
+        // end first.
+        let waits_for_primary = self.fences.may_still_land() || self.waiting_for(Purpose::Reopen);
+        if waits_for_replicas || waits_for_primary || !self.undo_committed {
             return effects;
         }
         effects.extend(self.finish(Ending::Cancelled, self.undo_reason(), context));
@@ -254,15 +273,16 @@ impl Machine {
     fn undo_reason(&self) -> String {
         let mut reason = self.cancel.clone().unwrap_or_default();
         if self.fences.opened() {
-            reason += &format!("; {} was seen open", self.recovery.old_primary.address);
+            reason += &format!("; {} is confirmed writable", self.recovery.old_primary.address);
         }
         let waiting = self.running.values().filter(|running| running.purpose == Purpose::Undo);
-        let unheard = waiting.map(|running| format!("{} has not ended", running.step));
+        let still_running = waiting.map(|running| format!("{} has not ended", running.step));
         let ended = self.unfinished.values().filter(|unfinished| unfinished.next_ms.is_some());
         let failed = ended.map(|unfinished| format!("{} {}", unfinished.step, unfinished.end));
-        let undone: Vec<String> = self.not_undone.iter().cloned().chain(failed).chain(unheard).collect();
-        if !undone.is_empty() {
-            reason += &format!("; could not be undone: {}", undone.join("; "));
+        let not_undone: Vec<String> =
+            self.not_undone.iter().cloned().chain(failed).chain(still_running).collect();
+        if !not_undone.is_empty() {
+            reason += &format!("; not rolled back: {}", not_undone.join("; "));
         }
         reason
     }

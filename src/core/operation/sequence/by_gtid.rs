@@ -1,5 +1,6 @@
-//! A move by GTID. The server receives from its old source until the new one holds what it holds; then it is stopped, the new one is
-//! waited for once more, and it is pointed there.
+//! Moves a replica by GTID. It keeps replicating from its old source until the new source has all of its
+//! transactions. Its receiver is then stopped, the new source is checked once more, and the replica is
+//! pointed at it.
 
 use std::mem;
 
@@ -15,49 +16,49 @@ use crate::{
     model::facts::{Channel, Receiver, ServerFacts},
 };
 
-/// First pause between two looks at the new source, milliseconds; doubles up to the second.
+/// The first interval between polls of the new source. It doubles up to the maximum.
 const LOOK_AFTER_MS: u64 = 2;
 const LOOK_AFTER_MAX_MS: u64 = 100;
 
 pub(super) struct ByGtid {
     way: Move,
-    /// What the server said last.
+    /// The last reading of the replica that is being moved.
     below: ServerFacts,
     pause_ms: u64,
     at: At,
 }
 
-/// What the last turn was.
+/// The action that was requested last.
 enum At {
     Waited,
     SourceRead,
-    /// After the new source had said this.
+    /// The receiver was stopped, after the new source had reported these facts.
     Stopped(ServerFacts),
     Pointed,
 }
 
 impl Sequence for ByGtid {
-    fn next(&mut self, last: Ended, now: &Now<'_>) -> Result<Turn, String> {
-        let (at, turn) = match mem::replace(&mut self.at, At::Waited) {
+    fn next(&mut self, last: Ended, context: &Now<'_>) -> Result<Turn, String> {
+        let (phase, action) = match mem::replace(&mut self.at, At::Waited) {
             At::Waited => (At::SourceRead, Turn::read_briefly(&self.way.source)),
-            At::SourceRead => self.compare(&facts(last)?, now)?,
-            At::Stopped(above) => {
+            At::SourceRead => self.compare(&facts(last)?, context)?,
+            At::Stopped(source_facts) => {
                 (self.below, self.pause_ms) = (facts(last)?, LOOK_AFTER_MS);
-                self.compare(&above, now)?
+                self.compare(&source_facts, context)?
             }
             At::Pointed => last.map(|_| (At::Pointed, self.way.done()))?,
         };
-        self.at = at;
-        Ok(turn)
+        self.at = phase;
+        Ok(action)
     }
 }
 
 impl ByGtid {
-    pub fn new(way: Move, below: ServerFacts) -> Self {
-        Self { way, below, pause_ms: LOOK_AFTER_MS, at: At::Waited }
+    pub fn new(spec: Move, replica_facts: ServerFacts) -> Self {
+        Self { way: spec, below: replica_facts, pause_ms: LOOK_AFTER_MS, at: At::Waited }
     }
 
-    fn compare(&mut self, above: &ServerFacts, now: &Now<'_>) -> Result<(At, Turn), String> {
+    fn compare(&mut self, source_facts: &ServerFacts, context: &Now<'_>) -> Result<(At, Turn), String> {
         let Move { server, channel, source, until_ms } = &self.way;
         let found = self.below.channel(channel);
         if found.is_some_and(|found| found.source == source.address && found.replicates()) {
@@ -66,37 +67,43 @@ impl ByGtid {
         if let Some(why) = found.and_then(|found| stop_would_strand(&self.below, found)) {
             return Err(why);
         }
-        let cluster = now.state.cluster_of(&server.server).ok_or("it is no member any more")?;
-        let needed = must_hold(cluster, &self.below, above);
-        if !above.executed.contains(&needed) {
+        let cluster = context
+            .state
+            .cluster_of(&server.server)
+            .ok_or("the server is no longer a member of the cluster")?;
+        let needed = must_hold(cluster, &self.below, source_facts);
+        if !source_facts.executed.contains(&needed) {
             if let [Channel { applier_running: false, applier_error: Some((code, _)), .. }] =
-                above.channels[..]
+                source_facts.channels[..]
             {
                 return Err(format!(
-                    "{} does not catch up: its applier stopped with error {code}",
+                    "{} cannot catch up: its SQL thread stopped with error {code}",
                     source.address
                 ));
             }
-            if now.ms >= *until_ms {
+            if context.ms >= *until_ms {
                 let (source, lacks, server) =
-                    (&source.address, above.executed.lacks(&needed), &server.address);
+                    (&source.address, source_facts.executed.lacks(&needed), &server.address);
                 return Err(format!(
-                    "{source} still lacks {lacks} transactions that {server} holds, after {CATCH_UP_S} s"
+                    "{source} still lacks {lacks} transactions that {server} has, after {CATCH_UP_S} s"
                 ));
             }
-            let pause = Turn::Pause(self.pause_ms);
+            let wait = Turn::Pause(self.pause_ms);
             self.pause_ms = (self.pause_ms * 2).min(LOOK_AFTER_MAX_MS);
-            return Ok((At::Waited, pause));
+            return Ok((At::Waited, wait));
         }
         let channel = channel.clone();
         if found.is_some_and(|found| found.receiver != Receiver::Stopped) {
             return Ok((
-                At::Stopped(above.clone()),
+                At::Stopped(source_facts.clone()),
                 Turn::run_briefly(server, Action::StopReceiver { channel }, STEP_MS),
             ));
         }
-        let member = cluster.members.get(&source.server).ok_or("its source is no member any more")?;
-        let options = SourceOptions::to(member, now.state.policy_of(&cluster.id));
+        let member = cluster
+            .members
+            .get(&source.server)
+            .ok_or("the new source is no longer a member of the cluster")?;
+        let options = SourceOptions::to(member, context.state.policy_of(&cluster.id));
         let point = Action::Point { channel, options, semi_sync_replica: None, wait: true };
         Ok((At::Pointed, Turn::run_briefly(server, point, POINT_MS)))
     }

@@ -1,4 +1,4 @@
-//! A fence that may still land: what is given up stays open until nothing can come of it any more.
+//! Tests that a rollback lasts for as long as a fence can still take effect on the old primary.
 
 use super::*;
 use crate::core::plan::marks::Remembered;
@@ -7,7 +7,8 @@ fn frozen() -> StepEnd {
     StepEnd::Unknown { why: "no answer within 1500 ms".into() }
 }
 
-/// A failover that is given up (nobody who received everything is left) while its fence ended unknown.
+/// Returns a failover that is being rolled back, because an acker is unreachable, and whose fence had an
+/// unknown result.
 fn given_up_on_a_frozen_primary() -> World {
     let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
     world.fence = frozen();
@@ -20,18 +21,22 @@ fn given_up_on_a_frozen_primary() -> World {
 }
 
 #[test]
-fn a_recovery_whose_fence_may_still_land_stays_open_until_the_primary_was_seen_open() {
+fn rollback_lasts_until_the_old_primary_is_read_as_writable() {
     let mut world = given_up_on_a_frozen_primary();
     world.wait(3_600_000);
     assert_eq!(world.machine.stage(), Stage::Undo);
     assert!(world.recovery().fence_unknown());
-    assert!(world.trace.contains(&"start_receiver db2".to_owned()), "the replicas wait for nobody");
-    assert!(!world.trace.contains(&"unfence db1".to_owned()), "old sessions are not seen gone");
-    // It thaws: the old sessions are gone. The value is read by the last step over the new session, and not before.
+    assert!(
+        world.trace.contains(&"start_receiver db2".to_owned()),
+        "the replicas are restored without waiting for the old primary"
+    );
+    assert!(!world.trace.contains(&"unfence db1".to_owned()), "the old sessions are not confirmed gone yet");
+    // The primary resumes and its old sessions are gone. Only the last step reads `read_only`, over a new
+    // session.
     world.ends.insert(("unfence", id(1)), frozen());
     world.ends.remove(&("kill_predecessors", id(1)));
     world.wait(2_000);
-    assert!(world.recovery().fence_unknown(), "what was not read back is not known");
+    assert!(world.recovery().fence_unknown(), "the fence stays unknown until it is read back");
     world.ends.remove(&("unfence", id(1)));
     let effects = world.feed(Event::PrimaryAnswers { how: "node 2".into() });
     world.settle(effects);
@@ -39,13 +44,14 @@ fn a_recovery_whose_fence_may_still_land_stays_open_until_the_primary_was_seen_o
     let recovery = world.recovery();
     assert_eq!(recovery.ending, Some(Ending::Cancelled));
     assert!(!recovery.fence_unknown());
-    assert!(recovery.reason.contains("db1:3306 was seen open"), "{}", recovery.reason);
+    assert!(recovery.reason.contains("db1:3306 is confirmed writable"), "{}", recovery.reason);
     assert_eq!(world.state.clusters[&ClusterId("c".into())].failed_attempts, 1, "counted once");
 }
 
-/// A power failure took what its replicas received of it: opened, it would give those numbers to other transactions.
+/// A power failure cost the old primary transactions that its replicas have. If it were made writable, it
+/// would reuse their GTIDs.
 #[test]
-fn an_old_primary_that_lacks_its_own_stays_closed_until_a_person_opens_it() {
+fn old_primary_that_lost_transactions_stays_read_only_until_an_operator_acts() {
     let mut world = given_up_on_a_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
     world.facts.insert(id(1), facts(1, &format!("{OLD}:1-9"), ""));
@@ -57,9 +63,9 @@ fn an_old_primary_that_lacks_its_own_stays_closed_until_a_person_opens_it() {
     assert_eq!(world.machine.stage(), Stage::Over, "{:?}", world.trace);
 }
 
-/// What only the memory of a voter says it held counts, too.
+/// Transactions that are known only from a voter's GTID watermark count too.
 #[test]
-fn what_the_old_primary_was_seen_to_hold_it_must_hold_to_be_opened() {
+fn old_primary_must_reach_its_watermark_to_be_unfenced() {
     let mut world = given_up_on_a_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
     let held = Remembered { held: set(&format!("{OLD}:1-12")), caught_up: BTreeSet::new() };
@@ -71,25 +77,25 @@ fn what_the_old_primary_was_seen_to_hold_it_must_hold_to_be_opened() {
     assert_eq!(world.machine.stage(), Stage::Over, "{:?}", world.trace);
 }
 
-/// What stands on a server that was set aside is not the cluster's.
+/// Transactions on a member that is out of service do not belong to the cluster.
 #[test]
-fn what_is_held_by_a_member_out_of_service_need_not_be_held() {
+fn watermark_of_an_out_of_service_member_does_not_prevent_the_unfence() {
     let mut world = given_up_on_a_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
     let held = Remembered { held: set(&format!("{OLD}:1-12")), caught_up: BTreeSet::new() };
     world.known.marks.insert(id(4), held);
     world.wait(5_000);
-    assert_eq!(world.machine.stage(), Stage::Undo, "it is in service yet");
+    assert_eq!(world.machine.stage(), Stage::Undo, "db4 is still in service");
     let cluster = world.state.clusters.get_mut(&ClusterId("c".into())).unwrap();
     cluster.members.get_mut(&id(4)).unwrap().state = MemberState::Replaced;
     world.wait(5_000);
     assert_eq!(world.machine.stage(), Stage::Over, "{:?}", world.trace);
 }
 
-/// A request to fence may still be on its way to another node when the primary was opened once: the last look comes
-/// after the giving up is in the log and the longest fence is over.
+/// A fence request may still be in transit to another node when the primary is first unfenced. The final
+/// check comes after the rollback is in the log and the longest possible fence has ended.
 #[test]
-fn it_is_looked_at_again_once_no_node_can_begin_a_fence() {
+fn unfence_is_repeated_once_no_node_can_start_a_fence() {
     let mut world = given_up_on_a_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
     let since = world.now_ms;
@@ -97,13 +103,13 @@ fn it_is_looked_at_again_once_no_node_can_begin_a_fence() {
         world.wait(50);
         assert!(world.now_ms - since < 10_000, "{:?}", world.trace);
     }
-    let opened = world.trace.iter().filter(|t| *t == "unfence db1").count();
-    assert!(opened >= 2, "{:?}", world.trace);
+    let unfence_count = world.trace.iter().filter(|t| *t == "unfence db1").count();
+    assert!(unfence_count >= 2, "{:?}", world.trace);
     assert!(world.now_ms - since >= Policy::default().revoke_deadline_ms);
 }
 
 #[test]
-fn a_primary_that_no_fence_can_have_reached_is_left_alone() {
+fn primary_is_not_unfenced_if_every_fence_was_refused() {
     let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("stop_receiver", id(3)), frozen());
     assert!(world.run(false));
@@ -112,7 +118,7 @@ fn a_primary_that_no_fence_can_have_reached_is_left_alone() {
 }
 
 #[test]
-fn a_successor_undoes_on_and_never_promotes() {
+fn next_leader_continues_the_rollback_and_never_promotes() {
     let mut world = given_up_on_a_frozen_primary();
     (world.node, world.term) = (2, 2);
     let id = world.recovery().id;
@@ -126,8 +132,8 @@ fn a_successor_undoes_on_and_never_promotes() {
     assert!(world.trace.contains(&"unfence db1".to_owned()));
 }
 
-/// The primary froze, the failover was given up, and now it really is dead: the open undoing stands in nobody's way but a
-/// switchover's, and what it left unknown is not forgotten.
+/// The primary froze, the failover was rolled back, and now the primary is really down. The unfinished
+/// rollback blocks a switchover but not a failover, which inherits its unknown fence.
 #[test]
 fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
     let mut world = given_up_on_a_frozen_primary();
@@ -158,25 +164,26 @@ fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
     assert_eq!(old.ending, Some(Ending::Cancelled));
     assert!(old.reason.contains(&format!("superseded by recovery {second}")), "{}", old.reason);
     assert_eq!(world.state.recoveries[&second].supersedes, Some(first));
-    // The first one's process is told so when it next wants something.
+    // The first recovery's machine finds out when its next proposal is refused.
     assert!(matches!(
         world.commit(Change::BeginUndo { recovery: first, why: String::new(), fence_unknown: true }),
         Outcome::Refused(_)
     ));
-    // The second one's fence is refused (the host is gone): given up as well, it still does not know of the first one's.
+    // The second recovery's own fence is refused, because the host is gone. It is rolled back too, and the
+    // first fence is still unknown.
     let machine = |world: &World| {
         Machine::new(world.state.recoveries[&second].clone(), Policy::default(), world.now_ms)
     };
     world.fence = StepEnd::Refused { why: "connection refused".into() };
     world.machine = machine(&world);
     let effects = world.feed(Event::Begin { resumed: false });
-    // Found by the model: whoever undid the first one may still start a receiver that the second one stops.
+    // The node that was rolling back the first recovery may still start a receiver that the second one stops.
     let clears =
         |e: &Effect| matches!(e, Effect::Run { step, .. } if step.action == Action::KillPredecessors);
     assert!(effects.len() == 3 && effects.iter().all(clears), "{effects:?}");
     world.settle(effects);
     assert!(world.state.recoveries[&second].fence_unknown());
-    // Where it can promote, it ends: the standing order deals with whatever comes back.
+    // If the second recovery can promote a replica, it ends. A pending fence covers the old primary.
     let mut world = given_up_on_a_frozen_primary();
     world.wait(6_000);
     world.ends.remove(&("stop_receiver", id(3)));
@@ -190,7 +197,7 @@ fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
 }
 
 #[test]
-fn a_switchover_whose_read_only_may_still_land_stays_open_too() {
+fn switchover_rollback_lasts_while_read_only_may_still_take_effect() {
     let mut world = World::new(Kind::Switchover, None);
     world.ends.insert(("make_read_only", id(1)), frozen());
     world.ends.insert(("unfence", id(1)), frozen());
@@ -203,31 +210,36 @@ fn a_switchover_whose_read_only_may_still_land_stays_open_too() {
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
 }
 
-/// Found by the model: every fence was refused while an attempt to open the old primary was under way; that attempt went on
-/// after the end had been proposed, and sent its second step when the recovery was over.
+/// Every fence is refused while an unfence attempt is running. That attempt must not send its second step
+/// after the recovery has ended.
 #[test]
 fn nothing_is_sent_to_the_old_primary_once_the_recovery_has_ended() {
     let mut world = World::new(Kind::Failover, None);
     world.feed(Event::Begin { resumed: false });
     let effects = world.feed(Event::Cancel { why: "withdrawn".into() });
-    let opens = |e: &Effect| matches!(e, Effect::Run { step, .. } if step.action == Action::KillPredecessors);
-    let (opening, rest): (Vec<Effect>, Vec<Effect>) = effects.into_iter().partition(opens);
+    let is_unfence_attempt =
+        |e: &Effect| matches!(e, Effect::Run { step, .. } if step.action == Action::KillPredecessors);
+    let (unfence_attempt, rest): (Vec<Effect>, Vec<Effect>) =
+        effects.into_iter().partition(is_unfence_attempt);
     world.settle(rest);
     for node in 1..=3 {
         let end = StepEnd::Refused { why: "nothing listens there".into() };
         world.feed(Event::FenceEnded { node, end });
     }
-    let waits = world.feed(Event::Tick);
-    assert!(waits.is_empty(), "it ends while a step on the old primary is under way: {waits:?}");
-    world.settle(opening);
+    let on_tick = world.feed(Event::Tick);
+    assert!(
+        on_tick.is_empty(),
+        "the recovery ended while a step on the old primary was running: {on_tick:?}"
+    );
+    world.settle(unfence_attempt);
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled), "{:?}", world.trace);
     assert!(!world.trace.contains(&"unfence db1".to_owned()), "{:?}", world.trace);
 }
 
-/// Found by the simulation (tier B, seed 21828): what was superseded had pointed replicas at its candidate and could not point
-/// them back; the next one, given up as well, started their receivers and left them where they were.
+/// The superseded recovery pointed replicas at its candidate and could not point them back. If the next one
+/// is rolled back too, starting their receivers is not enough (simulation tier B, seed 21828).
 #[test]
-fn whoever_a_superseded_recovery_may_have_pointed_is_pointed_back() {
+fn replicas_moved_by_a_superseded_recovery_are_pointed_back() {
     let mut world = given_up_on_a_frozen_primary();
     world.wait(20_000);
     let mut second = world.recovery().clone();
@@ -242,10 +254,10 @@ fn whoever_a_superseded_recovery_may_have_pointed_is_pointed_back() {
     }
 }
 
-/// Found by the simulation (seed 2107543): the session on which a replica was pointed back was lost, and it was left behind its
-/// former candidate though ten seconds were left.
+/// A lost session must not leave a replica below the former candidate while there is time to retry
+/// (simulation seed 2107543).
 #[test]
-fn what_did_not_end_well_on_a_replica_is_tried_again_while_there_is_time() {
+fn failed_rollback_step_is_retried_until_the_deadline() {
     let refused = StepEnd::Refused { why: "nothing listens there".into() };
     let lost = StepEnd::Unknown { why: "the connection has ended".into() };
     let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
@@ -261,7 +273,7 @@ fn what_did_not_end_well_on_a_replica_is_tried_again_while_there_is_time() {
     assert_eq!((starts(&world, "db2"), starts(&world, "db4")), (1, 1));
     world.wait(1_000);
     assert!(starts(&world, "db2") > 1, "{:?}", world.trace);
-    assert_eq!(starts(&world, "db4"), 1, "it was done");
+    assert_eq!(starts(&world, "db4"), 1, "the step on db4 succeeded");
     world.ends.remove(&("start_receiver", id(2)));
     world.wait(1_000);
     assert_eq!(world.machine.stage(), Stage::Undo, "db3 may yet be reached");
@@ -272,10 +284,10 @@ fn what_did_not_end_well_on_a_replica_is_tried_again_while_there_is_time() {
     assert!(!reason.contains("db2:3306"), "{reason}");
 }
 
-/// A node that was held up for longer than the replicas may take found that time over before it heard what had become of its
-/// steps, and named none of them.
+/// A node that stalls may reach the rollback's deadline before it receives the results of its steps. The
+/// reason must still list those steps.
 #[test]
-fn a_step_of_the_undo_that_has_not_ended_in_time_is_named() {
+fn unfinished_rollback_step_is_listed_in_the_reason() {
     let mut world = World::new(Kind::Failover, None);
     let refused = StepEnd::Refused { why: "nothing listens there".into() };
     let (on_db2, _): (Vec<Effect>, Vec<Effect>) = world

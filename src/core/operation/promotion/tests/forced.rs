@@ -1,4 +1,5 @@
-//! A forced failover passes the same gate as an automatic one, but for what is waived by name.
+//! Tests that a forced failover passes the same checks as an automatic one, except those that are explicitly
+//! waived.
 
 use super::*;
 use crate::core::replicated::recovery::Waiver;
@@ -25,7 +26,7 @@ fn forced(world: &World, waived: &[Waiver]) -> Change {
 }
 
 #[test]
-fn a_block_holds_a_forced_failover_too_unless_it_is_waived_or_acknowledged() {
+fn cooldown_blocks_a_forced_failover_unless_waived_or_acknowledged() {
     let mut world = World::new(Kind::Failover, None);
     assert!(world.run(false));
     let recovery = world.recovery().id;
@@ -45,9 +46,9 @@ fn a_block_holds_a_forced_failover_too_unless_it_is_waived_or_acknowledged() {
     assert!(matches!(started, Outcome::Done { .. }), "{started:?}");
 }
 
-/// What paces automatic attempts holds no person up.
+/// The rate limits for automatic attempts do not apply to an operator.
 #[test]
-fn back_off_and_breaker_hold_only_automatic_ones() {
+fn backoff_and_breaker_apply_only_to_automatic_failovers() {
     let mut world = World::new(Kind::Failover, None);
     world.fence = StepEnd::Done(StepReport::default());
     assert!(world.run(false));

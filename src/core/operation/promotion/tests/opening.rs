@@ -1,5 +1,5 @@
-//! A candidate that cannot be opened to writes, or not be proven by one: found out before the point of no return where that can
-//! be asked, and taken back behind it where it cannot.
+//! Tests of a candidate that cannot be made writable or fails the test write. A blocking lock is detected
+//! before the point of no return. Other failures are detected after it and lead to `TakeBack`.
 
 use super::*;
 
@@ -11,21 +11,21 @@ fn promoted(world: &World) -> Option<ServerId> {
     world.state.clusters[&ClusterId("c".into())].primary.clone()
 }
 
-/// Only db2 is there to be promoted.
+/// Makes db3 and db4 unreachable, so that db2 is the only candidate.
 fn alone(world: &mut World) {
     for n in [3, 4] {
         world.ends.insert(("stop_receiver", id(n)), refused("nothing listens there"));
     }
 }
 
-/// Every voter understands all that this build does.
+/// Returns a world whose feature level allows `TakeBack`.
 fn upgraded(kind: Kind, semi_sync: Option<(u32, Vec<ServerId>)>) -> World {
     let mut world = World::new(kind, semi_sync);
     world.state.feature_level = 2;
     world
 }
 
-/// Feeds the machine for so long.
+/// Starts the recovery and runs it for `ms` milliseconds.
 fn begin(world: &mut World, ms: u64) {
     let effects = world.feed(Event::Begin { resumed: false });
     world.settle(effects);
@@ -33,7 +33,7 @@ fn begin(world: &mut World, ms: u64) {
 }
 
 #[test]
-fn a_lock_that_comes_between_the_choice_and_the_opening_makes_way_for_another() {
+fn candidate_blocked_by_a_lock_after_the_decision_is_replaced() {
     let mut world = World::new(Kind::Failover, None);
     world.held_off_at = Some("drain");
     world.held_off.insert(id(2));
@@ -42,12 +42,15 @@ fn a_lock_that_comes_between_the_choice_and_the_opening_makes_way_for_another() 
     let recovery = world.recovery();
     assert_eq!(recovery.ending, Some(Ending::Succeeded));
     assert!(recovery.passed_over[0].why.contains("a lock"), "{}", recovery.passed_over[0].why);
-    assert_eq!(world.trace.iter().filter(|step| *step == "drain db2").count(), 1, "at once");
+    assert_eq!(
+        world.trace.iter().filter(|step| *step == "drain db2").count(),
+        1,
+        "db2 is replaced without a second drain"
+    );
 }
 
-/// It used to be written off for good.
 #[test]
-fn who_is_alone_is_waited_for_and_promoted_when_the_lock_is_gone() {
+fn sole_candidate_is_promoted_when_its_lock_is_released() {
     let mut world = World::new(Kind::Failover, None);
     alone(&mut world);
     world.held_off.insert(id(2));
@@ -59,18 +62,18 @@ fn who_is_alone_is_waited_for_and_promoted_when_the_lock_is_gone() {
 }
 
 #[test]
-fn of_several_under_a_lock_whoever_is_free_first_is_promoted() {
+fn first_replica_to_be_unblocked_is_promoted() {
     let mut world = World::new(Kind::Failover, None);
     world.held_off.extend((2..=4).map(id));
     begin(&mut world, 5_000);
-    assert_eq!(promoted(&world), Some(id(1)), "nobody yet");
+    assert_eq!(promoted(&world), Some(id(1)), "no replica is promoted yet");
     world.held_off.remove(&id(4));
     world.wait(1_500);
     assert_eq!(promoted(&world), Some(id(4)), "{:?}", world.trace);
 }
 
 #[test]
-fn a_candidate_that_takes_no_write_is_closed_again_and_another_promoted() {
+fn candidate_that_rejects_writes_is_made_read_only_and_replaced() {
     for (action, why) in [("make_writable", "the account may not"), ("verify_write", "the disk is full")] {
         let mut world = upgraded(Kind::Failover, None);
         world.ends.insert((action, id(2)), refused(why));
@@ -79,32 +82,34 @@ fn a_candidate_that_takes_no_write_is_closed_again_and_another_promoted() {
         assert_eq!(promoted(&world), Some(id(3)), "{}: {:?}", recovery.reason, world.trace);
         assert_eq!(recovery.ending, Some(Ending::Succeeded));
         let order = ["make_read_only db2", "take_back", "next_candidate", "drain db3", "make_writable db3"];
-        let places: Vec<usize> = order.iter().map(|what| world.position(what)).collect();
-        assert!(places.is_sorted(), "{:?}", world.trace);
-        assert!(world.trace.contains(&"point db2".to_owned()), "it follows with the others");
+        let positions: Vec<usize> = order.iter().map(|entry| world.position(entry)).collect();
+        assert!(positions.is_sorted(), "{:?}", world.trace);
+        assert!(world.trace.contains(&"point db2".to_owned()), "db2 is repointed with the other replicas");
         assert!(recovery.passed_over[0].why.contains(why), "{}", recovery.passed_over[0].why);
     }
 }
 
-/// Clients wrote there before it was closed: that proves more than a row of ours.
+/// Clients committed on the candidate before it became read-only again, so replacing it would lose their
+/// writes.
 #[test]
 fn a_candidate_that_clients_wrote_to_is_not_taken_back() {
     let mut world = upgraded(Kind::Failover, None);
-    world.ends.insert(("verify_write", id(2)), refused("a lock on the table of the proof"));
+    world.ends.insert(("verify_write", id(2)), refused("the verification table is locked"));
     let written = format!("{OLD}:1-10,{}:1-3", id(2).0);
     let report = StepReport { facts: Some(Box::new(facts(2, &written, ""))), ..StepReport::default() };
     world.ends.insert(("make_read_only", id(2)), StepEnd::Done(report));
     begin(&mut world, 300);
     assert!(!world.trace.contains(&"take_back".to_owned()), "{:?}", world.trace);
-    assert!(world.last("make_writable db2") > world.last("make_read_only db2"), "it is open again");
+    assert!(world.last("make_writable db2") > world.last("make_read_only db2"), "db2 is made writable again");
     world.ends.clear();
     world.wait(100);
     assert_eq!(promoted(&world), Some(id(2)));
 }
 
-/// It is closed in between, and before its point of no return: an old primary that is back is not overtaken.
+/// Between attempts the candidate is read-only and the recovery is before its point of no return, so it can
+/// still be rolled back if the old primary returns.
 #[test]
-fn one_that_is_alone_is_opened_anew_until_it_takes_writes_or_the_old_primary_is_back() {
+fn sole_candidate_is_retried_until_it_succeeds_or_the_old_primary_returns() {
     for is_back in [false, true] {
         let mut world = upgraded(Kind::Failover, None);
         alone(&mut world);
@@ -119,7 +124,10 @@ fn one_that_is_alone_is_opened_anew_until_it_takes_writes_or_the_old_primary_is_
             world.settle(effects);
             world.wait(20_000);
             assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
-            assert!(world.trace.contains(&"point db2".to_owned()), "it follows the old primary again");
+            assert!(
+                world.trace.contains(&"point db2".to_owned()),
+                "db2 replicates from the old primary again"
+            );
         } else {
             world.ends.remove(&("verify_write", id(2)));
             world.wait(1_500);
@@ -128,9 +136,9 @@ fn one_that_is_alone_is_opened_anew_until_it_takes_writes_or_the_old_primary_is_
     }
 }
 
-/// Both sides used to stay read-only.
+/// Otherwise both servers would stay read-only.
 #[test]
-fn a_switchover_whose_candidate_takes_no_write_goes_back_to_the_old_primary() {
+fn switchover_is_rolled_back_if_the_candidate_rejects_writes() {
     let mut world = upgraded(Kind::Switchover, None);
     world.ends.insert(("verify_write", id(2)), refused("the disk is full"));
     assert!(world.run(false));
@@ -138,13 +146,14 @@ fn a_switchover_whose_candidate_takes_no_write_goes_back_to_the_old_primary() {
     assert_eq!(recovery.ending, Some(Ending::Cancelled), "{}", recovery.reason);
     assert!(recovery.reason.contains("the disk is full"), "{}", recovery.reason);
     assert!(world.last("make_read_only db2") < world.position("unfence db1"), "{:?}", world.trace);
-    assert!(world.trace.contains(&"point db2".to_owned()), "it follows the old primary again");
+    assert!(world.trace.contains(&"point db2".to_owned()), "db2 replicates from the old primary again");
     assert_eq!(world.state.clusters[&recovery.cluster].members[&id(2)].state, MemberState::Normal);
 }
 
-/// Found by the model: a step that could not begin in time ended the switchover, past its point of no return and with every server well.
+/// A step that starts too late, after the point of no return, must not fail a switchover whose servers are
+/// all healthy.
 #[test]
-fn one_try_that_fails_after_the_pause_is_not_the_end() {
+fn one_failed_attempt_after_the_write_pause_does_not_fail_the_switchover() {
     for level in [1, 2] {
         let mut world = World::new(Kind::Switchover, None);
         world.state.feature_level = level;
@@ -165,7 +174,7 @@ fn one_try_that_fails_after_the_pause_is_not_the_end() {
 }
 
 #[test]
-fn a_switchover_that_is_not_ready_when_its_pause_is_over_is_undone() {
+fn switchover_is_rolled_back_when_its_write_pause_expires() {
     let mut world = World::new(Kind::Switchover, Some((1, vec![id(2), id(3)])));
     let effects = world.feed(Event::Begin { resumed: false });
     let began_ms = world.now_ms;
@@ -188,13 +197,18 @@ fn a_switchover_that_is_not_ready_when_its_pause_is_over_is_undone() {
     world.wait(2_000);
     let recovery = world.recovery();
     assert_eq!(recovery.ending, Some(Ending::Cancelled), "{:?}", world.trace);
-    assert!(recovery.reason.contains("0 of 1 ackers follow db2:3306"), "{}", recovery.reason);
+    assert!(
+        recovery.reason.contains("0 of 1 required semi-sync replicas are connected to db2:3306"),
+        "{}",
+        recovery.reason
+    );
     assert!(world.trace.contains(&"unfence db1".to_owned()));
 }
 
-/// Its applier would wait for acknowledgements for ever, and the next failover choose it and hang.
+/// Otherwise its applier would wait for acknowledgements forever, and the next failover would choose it and
+/// hang.
 #[test]
-fn the_semi_sync_source_side_of_a_candidate_that_was_given_up_is_as_before() {
+fn rollback_restores_the_candidates_semi_sync_source_settings() {
     for kind in [Kind::Switchover, Kind::Failover] {
         let mut world = World::new(kind, Some((1, vec![id(2), id(3), id(4)])));
         for n in [3, 4] {
@@ -209,7 +223,7 @@ fn the_semi_sync_source_side_of_a_candidate_that_was_given_up_is_as_before() {
 }
 
 #[test]
-fn a_source_that_cannot_be_forgotten_yet_holds_no_opening_off() {
+fn channel_that_cannot_be_removed_yet_does_not_delay_the_promotion() {
     let mut world = World::new(Kind::Failover, None);
     let kept = facts(2, &format!("{OLD}:1-10"), &format!("{OLD}:1-10"));
     let report = StepReport { facts: Some(Box::new(kept)), ..StepReport::default() };
@@ -217,12 +231,16 @@ fn a_source_that_cannot_be_forgotten_yet_holds_no_opening_off() {
     assert!(world.run(false));
     let recovery = world.recovery();
     assert_eq!(recovery.ending, Some(Ending::Succeeded));
-    assert!(recovery.reason.contains("forgotten as soon as"), "{}", recovery.reason);
-    assert!(world.last("detach db2") > world.position("publish"), "it is tried again: {:?}", world.trace);
+    assert!(recovery.reason.contains("removed as soon as"), "{}", recovery.reason);
+    assert!(
+        world.last("detach db2") > world.position("publish"),
+        "the removal is retried: {:?}",
+        world.trace
+    );
 }
 
 #[test]
-fn while_an_opening_hangs_the_old_primary_is_fenced_until_that_is_done() {
+fn fence_is_repeated_until_it_succeeds_while_the_promotion_hangs() {
     for hangs in ["detach", "make_writable", "verify_write"] {
         let mut world = upgraded(Kind::Failover, Some((1, vec![id(2), id(3)])));
         world.dies_before = Some(hangs);
@@ -242,7 +260,7 @@ fn while_an_opening_hangs_the_old_primary_is_fenced_until_that_is_done() {
 }
 
 #[test]
-fn a_proof_that_waits_has_the_ackers_pointed_again() {
+fn ackers_are_pointed_again_if_the_test_write_hangs() {
     let mut world = upgraded(Kind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("verify_write", id(2)), StepEnd::Unknown { why: "no answer in time".into() });
     begin(&mut world, 50);

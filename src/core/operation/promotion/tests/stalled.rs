@@ -1,4 +1,4 @@
-//! The failover away from a primary whose commits are stalled.
+//! Tests of the failover of a primary whose commits are stalled.
 
 use super::*;
 use crate::core::analysis::{Code, commit_stall::FENCE_WAS_BLOCKED};

@@ -1,4 +1,4 @@
-//! A semi-sync cluster whose new primary would have fewer ackers than a commit waits for.
+//! Tests of a semi-sync cluster whose new primary would have fewer ackers than a commit waits for.
 
 use super::*;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     model::policy::TooFewAckers,
 };
 
-/// The candidate was the only acker.
+/// Returns a failover in which the candidate is the only acker.
 fn world(policy: TooFewAckers, waived: &[Waiver]) -> World {
     let mut world = World::new(Kind::Failover, Some((1, vec![id(2)])));
     world.state.policy.on_too_few_ackers = policy;
@@ -17,7 +17,7 @@ fn world(policy: TooFewAckers, waived: &[Waiver]) -> World {
 }
 
 #[test]
-fn it_is_promoted_without_semi_sync_and_said_loudly() {
+fn candidate_is_promoted_without_semi_sync_and_an_alert_is_raised() {
     for world in
         [&mut world(TooFewAckers::PromoteUnprotected, &[]), &mut world(TooFewAckers::Refuse, &[Waiver::Loss])]
     {
@@ -27,7 +27,7 @@ fn it_is_promoted_without_semi_sync_and_said_loudly() {
         assert!(recovery.reason.contains("unprotected"), "{}", recovery.reason);
         let decision = recovery.decision.as_ref().unwrap();
         assert!(decision.semi_sync_acks.is_none() && decision.ackers.is_empty());
-        // Nothing that follows may rest on what held before (simulation, seed 107899).
+        // Later recoveries must not rely on the old primary's durability record (simulation seed 107899).
         let durability = &world.state.clusters[&ClusterId("c".into())].durability;
         assert!(matches!(durability, Durability::Unprotected { .. }), "{durability}");
         let why = decision.unprotected.as_ref().unwrap();
@@ -45,7 +45,7 @@ fn it_is_promoted_without_semi_sync_and_said_loudly() {
 }
 
 #[test]
-fn where_policy_refuses_nobody_is_promoted_and_all_is_undone() {
+fn refuse_policy_rolls_the_failover_back() {
     let mut world = world(TooFewAckers::Refuse, &[]);
     assert!(world.run(false));
     let recovery = world.recovery();
@@ -56,7 +56,7 @@ fn where_policy_refuses_nobody_is_promoted_and_all_is_undone() {
 }
 
 #[test]
-fn with_enough_of_them_the_policy_has_no_say() {
+fn policy_does_not_apply_with_enough_ackers() {
     for policy in [TooFewAckers::PromoteUnprotected, TooFewAckers::Refuse] {
         let mut world = world(policy, &[]);
         let recovery = world.recovery().id;
@@ -70,9 +70,9 @@ fn with_enough_of_them_the_policy_has_no_say() {
     }
 }
 
-/// Its applier would wait for acknowledgements for ever, and so would its next promotion.
+/// Otherwise its applier would wait for acknowledgements forever, and so would its next promotion.
 #[test]
-fn a_demoted_primary_waits_for_nobody_also_where_semi_sync_ends() {
+fn semi_sync_source_is_always_disabled_on_a_demoted_primary() {
     for ackers in [vec![id(2)], vec![id(2), id(3)]] {
         let mut world = World::new(Kind::Switchover, Some((1, ackers)));
         assert!(world.run(false));

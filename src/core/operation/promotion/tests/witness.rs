@@ -1,8 +1,10 @@
-//! A failover after a witness was called: whom revocation waits for, and whose sessions go first.
+//! Tests of a failover after a canary replica's receiver was restarted: which stops it waits for, and which
+//! sessions it kills first.
 
 use super::*;
 
-/// Server `n` was called as a witness, by that node in that term; its receiver was seen started again, or not.
+/// Returns a world in which server `n` is the canary replica. `owner` is the node and term that restarted it,
+/// and `settled` says whether the result of the restart is known.
 fn with_witness(n: u32, owner: (u64, u64), settled: bool, semi_sync: Option<(u32, Vec<ServerId>)>) -> World {
     let mut world = World::new(Kind::Failover, semi_sync);
     let cluster = world.state.clusters.get_mut(&ClusterId("c".into())).unwrap();
@@ -18,7 +20,7 @@ fn with_witness(n: u32, owner: (u64, u64), settled: bool, semi_sync: Option<(u32
     world
 }
 
-/// Begins it; what that server is asked to do is given back, and takes longer than everybody else's.
+/// Starts the recovery and returns the steps for the server `slow` without running them.
 fn begun_without(world: &mut World, slow: &ServerId) -> Vec<Effect> {
     let effects = world.feed(Event::Begin { resumed: false });
     let is_slow = |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.target.server == *slow);
@@ -28,20 +30,20 @@ fn begun_without(world: &mut World, slow: &ServerId) -> Vec<Effect> {
     held
 }
 
-/// It was chosen on readings that were seconds old: what it held more than the others was lost with it (simulation, seed
-/// 22931).
+/// The canary was chosen from probes that are seconds old, so it may have received more than the others since
+/// (simulation seed 22931).
 #[test]
-fn a_witness_that_may_hold_more_than_the_others_is_waited_for() {
-    type Holds = fn(&mut World);
-    let cases: [(&str, Holds); 2] = [
-        ("it was seen to hold more", |world| {
+fn canary_that_may_be_ahead_is_awaited() {
+    type Setup = fn(&mut World);
+    let cases: [(&str, Setup); 2] = [
+        ("its watermark is higher", |world| {
             world.known.marks.get_mut(&id(4)).unwrap().held = set(&format!("{OLD}:1-12"));
         }),
-        ("something would be lost", |world| world.known.old_primary = Some(set(&format!("{OLD}:1-12")))),
+        ("transactions would be lost", |world| world.known.old_primary = Some(set(&format!("{OLD}:1-12")))),
     ];
-    for (name, holds) in cases {
+    for (name, setup) in cases {
         let mut world = with_witness(4, (1, 1), true, None);
-        holds(&mut world);
+        setup(&mut world);
         world.facts.insert(id(4), facts(4, &format!("{OLD}:1-10"), &format!("{OLD}:1-12")));
         let held = begun_without(&mut world, &id(4));
         assert!(!world.trace.contains(&"decide_promotion".to_owned()), "{name}: {:?}", world.trace);
@@ -52,11 +54,11 @@ fn a_witness_that_may_hold_more_than_the_others_is_waited_for() {
     }
 }
 
-/// Found by the simulation (seed 4112094): a person replaced a primary that was alive, and what it had just sent the witness was
-/// lost, unnamed.
+/// An operator may replace a primary that is alive. What it has just sent to the canary would otherwise be
+/// lost without being reported (simulation seed 4112094).
 #[test]
-fn in_a_forced_failover_the_witness_is_waited_for() {
-    for by in [None, Some("a person".to_owned())] {
+fn forced_failover_awaits_the_canary() {
+    for by in [None, Some("an operator".to_owned())] {
         let mut world = with_witness(4, (1, 1), true, None);
         world.machine.recovery.requested_by = by.clone();
         let held = begun_without(&mut world, &id(4));
@@ -68,7 +70,7 @@ fn in_a_forced_failover_the_witness_is_waited_for() {
 }
 
 #[test]
-fn a_slow_witness_is_not_waited_for_unless_it_may_have_acknowledged() {
+fn slow_canary_is_awaited_only_if_it_is_an_acker() {
     for semi_sync in [None, Some((1, vec![id(2), id(3), id(4)]))] {
         let mut world = with_witness(4, (1, 1), true, semi_sync.clone());
         let held = begun_without(&mut world, &id(4));
@@ -84,9 +86,10 @@ fn a_slow_witness_is_not_waited_for_unless_it_may_have_acknowledged() {
     }
 }
 
-/// A leader that lost its term may have a restart under way: its session is gone before anything is stopped there.
+/// A former leader may still be restarting the canary's receiver, so its session is killed before that
+/// receiver is stopped.
 #[test]
-fn another_leaders_witness_is_cleared_before_revocation() {
+fn sessions_on_another_leaders_canary_are_killed_first() {
     let mut world = with_witness(3, (3, 0), false, None);
     assert!(world.run(false));
     assert!(world.position("kill_predecessors db3") < world.position("stop_receiver"), "{:?}", world.trace);

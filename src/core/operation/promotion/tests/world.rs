@@ -1,4 +1,4 @@
-//! A small cluster that answers every effect of the machine at once.
+//! A fake cluster that carries out every effect of the machine instantly.
 
 pub(super) use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -29,7 +29,8 @@ pub(super) fn member(n: u32) -> Member {
     samples::member(Flavor::MySql, n)
 }
 
-/// A replica whose receiver stands; the first has none.
+/// Returns the facts of read-only server `n`. Server 1 has no channel. The others have one with a stopped
+/// receiver.
 pub(super) fn facts(n: u32, executed: &str, received: &str) -> ServerFacts {
     let channel = Channel {
         receiver: Receiver::Stopped,
@@ -46,7 +47,7 @@ pub(super) fn facts(n: u32, executed: &str, received: &str) -> ServerFacts {
     }
 }
 
-/// State, machine, and a world that ends every effect at once; which step ends how is the test's to say.
+/// The replicated state, the machine and the fake servers. Tests choose how individual steps end.
 pub(super) struct World {
     pub(super) state: State,
     pub(super) machine: Machine,
@@ -57,20 +58,20 @@ pub(super) struct World {
     pub(super) term: u64,
     pub(super) node: u64,
     pub(super) facts: BTreeMap<ServerId, ServerFacts>,
-    /// Ends for steps by (action, server); `Done` otherwise.
+    /// Step results by action name and server. All other steps succeed.
     pub(super) ends: BTreeMap<(&'static str, ServerId), StepEnd>,
     pub(super) fence: StepEnd,
-    /// Servers on which a lock holds writes off, as steps that ask for it find.
+    /// Servers on which a lock blocks writes, as reported by the steps that check for locks.
     pub(super) held_off: BTreeSet<ServerId>,
-    /// Only steps of this name find it: the lock came later than the others.
+    /// If set, only steps with this name report the lock, as if it had been taken later.
     pub(super) held_off_at: Option<&'static str>,
-    /// Everything that was done, in order.
+    /// All steps and commands that were carried out, in order.
     pub(super) trace: Vec<String>,
-    /// Marks of other nodes, which come in after it began.
+    /// Other nodes' GTID watermarks, which arrive after the recovery has started.
     pub(super) told: Option<Marks>,
-    /// Commands proposed after this many are lost, with the process.
+    /// The name of the step or command before which the leader dies.
     pub(super) dies_before: Option<&'static str>,
-    /// Effects that were not answered yet, where a test stops between two.
+    /// Effects that are still to be carried out, for tests that stop part of the way.
     pub(super) left: VecDeque<Effect>,
 }
 
@@ -153,7 +154,7 @@ impl World {
         self.machine.advance(event, &context)
     }
 
-    /// Runs until nothing is left to do. Whether it got there (and did not die on the way).
+    /// Runs the recovery to its end. Returns `false` if the leader died first (`dies_before`).
     pub(super) fn run(&mut self, resumed: bool) -> bool {
         let mut queue: VecDeque<Effect> = self.feed(Event::Begin { resumed }).into();
         self.known.raise(self.told.take().unwrap_or_default());
@@ -195,10 +196,10 @@ impl World {
                 Effect::Over => return true,
             }
         }
-        panic!("it never ended: {:?}, {:?}", self.machine.stage(), self.trace);
+        panic!("the recovery never ended: {:?}, {:?}", self.machine.stage(), self.trace);
     }
 
-    /// Answers effects until nothing but time is left, and returns.
+    /// Carries out `effects` and all that follow from them, without advancing the clock.
     pub(super) fn settle(&mut self, effects: Vec<Effect>) {
         let mut queue: VecDeque<Effect> = effects.into();
         while let Some(effect) = queue.pop_front() {
@@ -207,7 +208,7 @@ impl World {
         }
     }
 
-    /// Answers one effect: what follows from it.
+    /// Carries out one effect and returns the effects that follow from it.
     pub(super) fn answer(&mut self, effect: Effect) -> Vec<Effect> {
         match effect {
             Effect::Run { id, step, .. } => {
@@ -268,7 +269,7 @@ impl World {
                 facts.channels[0].delay_s = *seconds;
                 self.facts.insert(server.clone(), facts.clone());
             }
-            // A candidate that is pointed at its donor receives what that has executed.
+            // A candidate that is pointed at its donor receives everything that the donor has executed.
             Action::Point { options, .. } if self.machine.stage() == Stage::Drain => {
                 let donor = (1..=4).find(|n| samples::address(*n) == options.source).unwrap();
                 facts.channels[0].received.merge(&self.facts[&id(donor)].executed);
@@ -285,10 +286,11 @@ impl World {
             facts.super_read_only = Some(false);
         }
         let name = step.action.name();
-        let asks = matches!(name, "stop_receiver" | "read_facts" | "drain");
-        let finds =
-            asks && self.held_off_at.is_none_or(|only| only == name) && self.held_off.contains(server);
-        let held_off = finds.then(|| "a lock holds writes off".to_owned());
+        let checks_for_locks = matches!(name, "stop_receiver" | "read_facts" | "drain");
+        let finds_lock = checks_for_locks
+            && self.held_off_at.is_none_or(|only| only == name)
+            && self.held_off.contains(server);
+        let held_off = finds_lock.then(|| "a lock blocks writes".to_owned());
         StepEnd::Done(StepReport { facts: Some(Box::new(facts)), held_off, ..StepReport::default() })
     }
 
