@@ -1,4 +1,4 @@
-//! Decisions as pure functions over values: no I/O, no clock, no randomness, no async.
+//! All of Quorate's decisions, as pure functions: no I/O, clock, randomness or async.
 
 pub mod agreement;
 pub mod analysis;

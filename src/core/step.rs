@@ -1,4 +1,4 @@
-//! One step on one server, and the ways it can end.
+//! A step, which is one action on one server, and its possible results.
 
 mod chore;
 
@@ -19,28 +19,28 @@ use crate::{
     },
 };
 
-/// How a replica is pointed at a source. Credentials are by reference: the executor takes them from its node's file.
+/// Options for pointing a replica at a source. They contain no credentials: the executor reads those from its
+/// node's configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceOptions {
-    /// The source's address.
     pub source: Address,
-    /// Heartbeat period, milliseconds.
     pub heartbeat_ms: u64,
-    /// Connect retry, seconds.
     pub connect_retry_s: u64,
-    /// MariaDB: `gtid_slave_pos` must be set first (a former primary has none, or a stale one), to what the server holds by then. This
-    /// is what it held when it was judged.
+    /// MariaDB only: if present, `gtid_slave_pos` must be set first, because a former primary has none or a
+    /// stale one. This is the server's position when it was compared. The executor uses its position at the
+    /// time of the step.
     pub gtid_slave_pos: Option<String>,
 }
 
 impl SourceOptions {
-    /// As policy has replicas follow.
+    /// Returns the options that `policy` prescribes for replicating from `source`.
     pub fn of(source: &Address, policy: &Policy) -> Self {
         let (heartbeat_ms, connect_retry_s) = (policy.heartbeat_ms, policy.connect_retry_s);
         Self { source: source.clone(), heartbeat_ms, connect_retry_s, gtid_slave_pos: None }
     }
 
-    /// The same for a member. A binlog server counts in whole seconds, and would send no heartbeat at all for less.
+    /// Returns the options for replicating from a member. A binlog server's heartbeat period is rounded up to
+    /// whole seconds, because it sends no heartbeats for a shorter one.
     pub fn to(source: &Member, policy: &Policy) -> Self {
         let mut options = Self::of(&source.address, policy);
         if source.is_binlog_server() {
@@ -50,150 +50,132 @@ impl SourceOptions {
     }
 }
 
-/// A binlog, and a position in it.
+/// A binlog file name and a position in that file.
 pub type Coordinates = (String, u64);
 
-/// One action on one server. Each is idempotent: run again after it was done, it finds that and says done.
+/// An action on one server. Actions are idempotent: a repeated one finds its work done and succeeds. For the
+/// exception see [`Chore::names_an_end`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Stop the receiver of `channel`, so that it acknowledges nothing more. Starts a stopped MariaDB applier first
-    /// where relay log is unapplied (stopping the receiver last but one deletes it). Ends done with the sets read
-    /// *after* the stop.
-    StopReceiver {
-        /// Channel name.
-        channel: String,
-    },
-    /// Start the receiver (undo of `StopReceiver`).
-    StartReceiver {
-        /// Channel name.
-        channel: String,
-    },
-    /// Stop the receiver and start it at once, as a witness. Refused where it does not run, the applier stands, or (MariaDB)
-    /// received transactions are unapplied.
-    RestartReceiver {
-        /// Channel name.
-        channel: String,
-    },
-    /// Read the server's facts anew.
+    /// Stop the receiver, so that it acknowledges nothing more, and report the GTID sets read *after* the
+    /// stop. On MariaDB a stopped applier is started first if relay log is unapplied, because that relay log
+    /// is deleted once both threads have been stopped.
+    StopReceiver { channel: String },
+    /// Start the receiver. Reverses `StopReceiver`.
+    StartReceiver { channel: String },
+    /// Stop and immediately start the receiver of a canary replica. Refused if the receiver or the applier is
+    /// not running or, on MariaDB, if received transactions are unapplied.
+    RestartReceiver { channel: String },
+    /// Read the server's current facts.
     ReadFacts,
-    /// Make it refuse client writes, however it is blocked; kills sessions that wait (recipe per flavour).
+    /// Make the server reject client writes, killing any sessions that block this. The statements depend on
+    /// the flavor.
     Fence,
-    /// Undo a fence: writable again, semi-sync and `offline_mode` as they were. Refused where it is read-only and lacks a
-    /// part of `must_hold`; one that a person opened is left open.
+    /// Undo a fence: make the server writable and restore semi-sync and `offline_mode`. Refused if the server
+    /// is read-only and lacks part of `must_hold`. A server that an operator has made writable stays so.
     Unfence {
-        /// Semi-sync source must be on again, with this many acknowledgements.
+        /// If present, the semi-sync source side is enabled again, waiting for this many acknowledgements.
         semi_sync_acks: Option<u32>,
-        /// What it wrote itself, as far as anybody saw. One that lost a part of that (a power failure without
-        /// `sync_binlog=1`) would give the lost numbers to other transactions.
+        /// The server's own transactions that were ever observed. A server that has lost some (in a power
+        /// failure without `sync_binlog=1`) would reuse their GTIDs.
         must_hold: GtidSet,
     },
-    /// Wait until everything received on `channel` is applied and contains `until`; starts the applier if it stands.
-    Drain {
-        /// Channel name.
-        channel: String,
-        /// What must be applied.
-        until: GtidSet,
-    },
-    /// Make the applier work without delay, keeping the relay log, and wait a moment for it to reach `until`. Changes nothing if
-    /// `until` is executed. Ends done whenever the applier works: the facts tell how far it is.
-    ApplyRelayLog {
-        /// Channel name.
-        channel: String,
-        /// The transactions that are waited for.
-        until: GtidSet,
-    },
-    /// Undo what `ApplyRelayLog` changed in the channel.
+    /// Wait until the relay log is applied and the executed set contains `until`. Starts the applier if it is
+    /// stopped.
+    Drain { channel: String, until: GtidSet },
+    /// Run the applier without its delay, keeping the relay log, and wait briefly for it to reach `until`.
+    /// Changes nothing if `until` is already executed. Succeeds whenever the applier is running: the facts
+    /// show its progress.
+    ApplyRelayLog { channel: String, until: GtidSet },
+    /// Undo the changes that `ApplyRelayLog` made to the channel.
     RestoreDelay {
-        /// Channel name.
         channel: String,
-        /// The delay that the channel had.
+        /// The channel's original delay.
         seconds: u64,
     },
-    /// Count errant transactions that the future source has purged as executed, so that the source accepts this replica.
+    /// Mark as executed the errant transactions that the future source has purged, so that the source accepts
+    /// this replica.
     SkipPurged {
-        /// Channel name.
         channel: String,
         /// The future source.
         source: Address,
         /// The source's errant transactions that may be purged.
         errant: GtidSet,
     },
-    /// Forget the source: stop both threads and reset the channel, after the relay log was proven applied up to `until`.
+    /// Stop both threads and remove the channel, after verifying that the relay log is applied.
     Detach {
-        /// Channel name.
         channel: String,
-        /// What must be applied before anything is reset.
+        /// The transactions that must be applied before the channel is removed.
         until: GtidSet,
     },
-    /// Point the server at a source by GTID and start both threads; read-only first. Done when the receiver is
-    /// connected (or, with `wait` false, when the statements were accepted).
+    /// Make the server read-only, point it at a source by GTID and start both threads.
     Point {
-        /// Channel name.
         channel: String,
-        /// Full channel options.
         options: SourceOptions,
-        /// Semi-sync replica side on or off; `None` leaves it.
+        /// Whether to enable the replica side of semi-sync. `None` leaves it unchanged.
         semi_sync_replica: Option<bool>,
-        /// Whether to wait for the receiver to be connected.
+        /// Whether the step succeeds only once the receiver is connected, rather than when the statements are
+        /// accepted.
         wait: bool,
     },
-    /// Switch the semi-sync source on, time-out at its maximum, wait-without-replica on.
+    /// Enable the source side of semi-sync with the maximum timeout, so that commits wait even without a
+    /// connected replica.
     EnableSemiSyncSource {
-        /// Acknowledgements a commit waits for.
+        /// The number of acknowledgements that a commit waits for.
         acks: u32,
     },
-    /// Switch the semi-sync source off. Never on a server that may still hold waiting commits.
+    /// Disable the source side of semi-sync. Refused while commits may be waiting for an acknowledgement.
     DisableSemiSyncSource,
-    /// Set the semi-sync source side of a read-only server as it was `before` it was switched on for a promotion that was given up.
+    /// Restore the semi-sync source settings of a read-only candidate whose promotion was rolled back.
     RestoreSemiSyncSource {
-        /// What was read then; what is not known stays as it is.
+        /// The settings before the promotion. Unknown values are left unchanged.
         before: SemiSync,
     },
     /// Switch `read_only` and `super_read_only` off.
     MakeWritable {
-        /// What it must hold, or it is refused: it may have lost it in a power failure since it was drained.
+        /// The step is refused if the server lacks any of these. It may have lost them in a power failure
+        /// since the drain.
         must_hold: GtidSet,
     },
-    /// Switch `super_read_only` / `read_only` on, giving up after `lock_wait_s`; kills nobody.
+    /// Switch `super_read_only` or `read_only` on, without killing any session.
     MakeReadOnly {
-        /// Bound of the wait for running statements, seconds.
+        /// How long to wait for running statements before giving up.
         lock_wait_s: u64,
     },
-    /// Prove that writes work: a row in Quorate's own schema, keyed by recovery.
+    /// Verify that writes work by writing a row, keyed by recovery, to Quorate's own schema.
     VerifyWrite {
-        /// Recovery or operation the row names.
+        /// The recovery or operation that the row names.
         recovery: String,
-        /// Primary epoch the row names.
+        /// The primary epoch that the row names.
         epoch: u64,
     },
-    /// Put a mark into the schema `quorate` of a primary, and take others off it.
+    /// Create and remove ownership markers in the `quorate` schema of a primary.
     Mark {
-        /// Whose its data is from now on; `None`: nobody's of this group.
+        /// The marker to create. `None` if this group stops managing the cluster.
         claim: Option<Claim>,
-        /// Whose it is no more.
+        /// The markers to remove.
         instead_of: Vec<Claim>,
     },
-    /// Enable those of these scheduled events that stand disabled because they came by replication.
+    /// Enable the scheduled events that are disabled only because they arrived by replication.
     EnableEvents {
-        /// What ran on the primary before.
+        /// The events as they were on the old primary.
         events: Vec<ScheduledEvent>,
     },
-    /// What an operator asked for.
+    /// Run a server command.
     Tend(Chore),
-    /// List client sessions whose statement or transaction is older than `older_than_ms`, and table locks held.
-    ListBlockers {
-        /// Milliseconds.
-        older_than_ms: u64,
-    },
-    /// Kill client sessions that hold transactions open (never Quorate's own, never replication).
+    /// List client sessions that hold table locks, or whose statement or transaction is older than
+    /// `older_than_ms`.
+    ListBlockers { older_than_ms: u64 },
+    /// Kill client sessions with open transactions. Never kills Quorate's own sessions or replication
+    /// threads.
     KillWriters,
-    /// Kill executor sessions of other nodes on this server and see them gone.
+    /// Kill the other nodes' executor sessions on this server and wait until they are gone.
     KillPredecessors,
 }
 
 impl Action {
-    /// Short name, as records and pause points use it.
+    /// Returns the short name used in step records and by the tests' pause points.
     pub fn name(&self) -> &'static str {
         match self {
             Self::StopReceiver { .. } => "stop_receiver",
@@ -223,7 +205,7 @@ impl Action {
         }
     }
 
-    /// Whether it can change the server (P1): everything but reading.
+    /// Returns whether the action can change the server (P1).
     pub fn changes(&self) -> bool {
         !matches!(self, Self::ReadFacts | Self::ListBlockers { .. })
     }
@@ -232,18 +214,16 @@ impl Action {
 /// One action on one server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Step {
-    /// On whom.
     pub target: Target,
-    /// What.
     pub action: Action,
-    /// Its readings leave out counters, marks and what holds writes off: on MariaDB those are two thirds of a reading's time, and a
-    /// move reads eight times.
+    /// Whether readings omit status counters, markers and the check for blocking locks. On MariaDB those take
+    /// two thirds of a reading's time, and a move reads eight times.
     #[serde(skip)]
     pub brief: bool,
 }
 
 impl Step {
-    /// With whole readings.
+    /// Creates a step with full readings.
     pub fn new(target: Target, action: Action) -> Self {
         Self { target, action, brief: false }
     }
@@ -255,99 +235,98 @@ impl fmt::Display for Step {
     }
 }
 
-/// The kind of a [`Blocker`] that stands for prepared XA transactions, which can be committed through any fence. The note of a
-/// step that makes a server read-only contains these words if it found any.
+/// The [`Blocker`] kind for prepared XA transactions, which can be committed despite any fence. The note of a
+/// `MakeReadOnly` step contains these words if it found any.
 pub const PREPARED_XA: &str = "prepared XA";
 
-/// The kind of a [`Blocker`] that stands for scheduled events which Quorate may not see. It is only a warning.
+/// The [`Blocker`] kind for scheduled events that Quorate's account is not allowed to see. It is only a
+/// warning.
 pub const UNSEEN_EVENTS: &str = "unseen events";
 
-/// A client session that stands in the way of a switchover.
+/// A client session that would block a switchover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Blocker {
     /// Connection id.
     pub id: u64,
-    /// Account.
     pub user: String,
-    /// Where it comes from.
+    /// The client's host.
     pub host: String,
-    /// How long its statement or transaction has run, milliseconds.
+    /// How long the statement or transaction has been running.
     pub for_ms: u64,
-    /// What it does, cut to 200 characters; literals are not removed by the server, so it is shown to operators only.
+    /// The statement, cut to 200 characters. It may contain literal values, so only operators may see it.
     pub statement: String,
     /// `statement`, `transaction`, `table lock`, [`PREPARED_XA`] or [`UNSEEN_EVENTS`].
     pub kind: String,
 }
 
-/// A place in a server's binlogs, and how it is found on others.
+/// Binlog coordinates, with the Pseudo-GTID marker and offset that identify the same event on other servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// The nearest mark before it.
+    /// The nearest Pseudo-GTID marker before the coordinates.
     pub mark: String,
-    /// How many transactions of who wrote that lie between.
+    /// The number of transactions after the marker, counting those from the server that wrote it.
     pub behind: u64,
-    /// The binlog.
+    /// The binlog file.
     pub file: String,
-    /// Where in it.
     pub position: u64,
 }
 
-/// One moment of a replica, in the binlogs of two servers.
+/// A replica's coordinates in its source's binlogs and in its own, read at the same moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stand {
-    /// Up to where it has applied its source's binlogs.
+    /// How far the replica has applied its source's binlogs.
     pub applied: Coordinates,
-    /// Where its own end.
+    /// The end of the replica's own binlogs.
     pub written: Coordinates,
 }
 
-/// What a finished step has to tell.
+/// The data that a successful step returns.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct StepReport {
-    /// Facts read at its end, on the same session, where the action reads them.
+    /// The facts read at the end of the step on the same session, if the action reads them.
     pub facts: Option<Box<ServerFacts>>,
     /// Sessions found by `ListBlockers`.
     pub blockers: Vec<Blocker>,
-    /// Sessions that were killed.
+    /// The number of sessions that were killed.
     pub killed: u32,
-    /// One sentence for the record; never a secret.
+    /// A human-readable note for the history. Never contains a secret.
     pub note: String,
-    /// Why writes would wait if it were opened now, where the action asks for that (see `executor::opening`).
+    /// Why writes would block if the server were made writable now. Set only by actions that check for locks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_off: Option<String>,
-    /// The place that was looked for, where it is there.
+    /// The result of `FindPlace`, if the position was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Place>,
-    /// Where the server stood, where that was asked.
+    /// The coordinates read by [`Chore::Stand`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stand: Option<Stand>,
 }
 
-/// How a step ended. A time-out is unknown: the statement may still land.
+/// The result of a step. A timeout counts as unknown, because the statement may still take effect.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepEnd {
-    /// Seen done, on the same session.
+    /// Success was confirmed on the same session.
     Done(StepReport),
-    /// The server, or a check before the first statement, said no; nothing was changed by this step.
+    /// The server or a precondition check rejected the step, and nothing was changed.
     Refused {
-        /// Why, with the server's own words.
+        /// The reason, including the server's error message.
         why: String,
     },
-    /// Nobody knows: time-out, lost connection. It may still land.
+    /// The step timed out or lost its connection. It may have taken effect, or still may.
     Unknown {
-        /// What was last seen.
+        /// The last thing that was observed.
         why: String,
     },
 }
 
 impl StepEnd {
-    /// Done, and only done.
+    /// Returns whether the step is confirmed to have succeeded.
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Done(_))
     }
 
-    /// The facts a done step read.
+    /// Returns the facts that a successful step read.
     pub fn facts(&self) -> Option<&ServerFacts> {
         match self {
             Self::Done(report) => report.facts.as_deref(),
@@ -360,7 +339,7 @@ impl fmt::Display for StepEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done(StepReport { held_off: Some(why), .. }) => {
-                write!(f, "done, and not to be opened yet: {why}")
+                write!(f, "done, but it cannot be made writable yet: {why}")
             }
             Self::Done(report) if report.note.is_empty() => f.write_str("done"),
             Self::Done(report) => write!(f, "done: {}", report.note),

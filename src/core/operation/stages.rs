@@ -1,4 +1,4 @@
-//! The life of an operation: which jobs come next, by its record alone, so that whoever leads next goes on with it.
+//! Derives an operation's next jobs from its replicated record alone, so that a new leader can continue it.
 
 use crate::{
     core::{
@@ -8,20 +8,20 @@ use crate::{
     model::server::ServerId,
 };
 
-/// What an operation needs next.
+/// The next piece of work for an operation.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Next {
-    /// These jobs, side by side.
+    /// Run these jobs in parallel.
     Do(Vec<Job>),
-    /// These stages, one after the other, the jobs of each side by side: they take back what may have been begun.
+    /// Roll back by running these stages in order, with the jobs of each stage in parallel.
     TakeBack(Vec<Vec<Job>>),
-    /// Its end, on record.
+    /// Record the end of the operation.
     Finish,
-    /// Nothing.
+    /// Nothing to do: the operation has ended, or a recovery is running.
     Over,
 }
 
-/// What that is. While a recovery of the cluster runs: nothing.
+/// Returns the operation's next piece of work. There is none while a recovery of the cluster runs.
 pub fn next(state: &State, operation: &Operation) -> Next {
     let cluster = state.clusters.get(&operation.cluster).filter(|cluster| cluster.slot.is_none());
     if cluster.is_none() {
@@ -33,28 +33,29 @@ pub fn next(state: &State, operation: &Operation) -> Next {
             None => Next::Finish,
         },
         Course::Undoing { .. } => {
-            let back = |job: &Job| homeward(state, operation, job);
-            Next::TakeBack(operation.begun().map(|jobs| jobs.iter().filter_map(back).collect()).collect())
+            let reverse = |job: &Job| homeward(state, operation, job);
+            Next::TakeBack(operation.begun().map(|jobs| jobs.iter().filter_map(reverse).collect()).collect())
         }
         _ => Next::Over,
     }
 }
 
-/// The job that takes another one back. Where a server's former source was replaced, or is aside, it goes below the primary;
-/// nothing where it became the primary itself.
+/// Returns the job that reverses `job`. If the server's former source was replaced or is out of service, the
+/// server goes below the primary instead. Returns `None` if the server has itself become the primary or has a
+/// pending fence or rejoin task.
 fn homeward(state: &State, operation: &Operation, job: &Job) -> Option<Job> {
     let cluster = state.clusters.get(&operation.cluster)?;
     let primary = cluster.primary.as_ref()?;
-    let mut back = job.undone_by()?;
-    let Deed::Follow { to, .. } = &mut back.deed else { return Some(back) };
-    let serves = |server: &ServerId| {
+    let mut reverse = job.undone_by()?;
+    let Deed::Follow { to, .. } = &mut reverse.deed else { return Some(reverse) };
+    let in_service = |server: &ServerId| {
         let member = cluster.members.get(server);
         member.is_some_and(|member| member.state == MemberState::Normal) && state.order_of(server).is_none()
     };
-    let mut since = state.recoveries.range(operation.id..).map(|(_, recovery)| recovery);
-    if !serves(to) || since.any(|recovery| recovery.old_primary.server == *to) {
+    let mut later_recoveries = state.recoveries.range(operation.id..).map(|(_, recovery)| recovery);
+    if !in_service(to) || later_recoveries.any(|recovery| recovery.old_primary.server == *to) {
         *to = primary.clone();
     }
-    let is_free = job.server != *primary && job.server != *to && state.order_of(&job.server).is_none();
-    is_free.then_some(back)
+    let can_move = job.server != *primary && job.server != *to && state.order_of(&job.server).is_none();
+    can_move.then_some(reverse)
 }

@@ -1,4 +1,5 @@
-//! What in the log allows steps outside a promotion (P1), and for how long. It is asked anew before each step, behind a read barrier.
+//! Authorizations for steps outside a promotion (P1). Each refers to replicated state, and is checked again
+//! before every step, after a read barrier.
 
 use std::fmt;
 
@@ -8,32 +9,34 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 
-/// The reason of a step.
+/// The replicated state that authorizes a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Warrant {
-    /// The operation of this id, while it has something left to do.
+    /// The operation with this id, for as long as it has work left.
     Operation(u64),
-    /// The standing order of this id lets any node fence its server, also while a recovery runs.
+    /// The pending fence with this id. Any node may fence its server, even while a recovery runs.
     Fence(u64),
-    /// The standing order of this id lets its server be pointed at this primary.
+    /// The rejoin task with this id. Its server may be pointed at this primary.
     Rejoin(u64, ServerId),
-    /// The call of a cluster's witness, by its id.
+    /// The restart of the cluster's canary replica, with this id.
     Witness(ClusterId, u64),
-    /// What the recovery of this id left to do on the server that it promoted.
+    /// Follow-up work of the recovery with this id on the server that it promoted.
     Promoted(u64),
-    /// The care of a cluster, on this primary.
+    /// Background work on this server, for as long as it is the cluster's primary.
     Primary(ClusterId, ServerId),
-    /// The care of a cluster, on this member, which no standing order is about.
+    /// Background work on this member, for as long as it has no pending fence or rejoin task.
     Member(ClusterId, ServerId),
-    /// The desired state of a cluster, on this member, as long as it is not the primary.
+    /// Enforcing the cluster's desired state on this member, for as long as it is not the primary.
     Replica(ClusterId, ServerId),
 }
 
 impl Warrant {
-    /// Whether it allows a step now. A recovery has its cluster for itself.
+    /// Returns whether the authorization allows a step now. A running recovery excludes everything but
+    /// fences.
     pub fn stands(&self, state: &State) -> bool {
-        let at_rest = |id: &ClusterId| state.clusters.get(id).filter(|cluster| cluster.slot.is_none());
-        let leads = |cluster: Option<&Cluster>, server: &ServerId| {
+        let without_recovery =
+            |id: &ClusterId| state.clusters.get(id).filter(|cluster| cluster.slot.is_none());
+        let is_primary = |cluster: Option<&Cluster>, server: &ServerId| {
             cluster.is_some_and(|cluster| cluster.primary.as_ref() == Some(server))
         };
         match self {
@@ -41,24 +44,34 @@ impl Warrant {
                 state.operations.get(id).is_some_and(|operation| stages::next(state, operation) != Next::Over)
             }
             Self::Fence(id) => (state.orders.get(id))
-                .is_some_and(|order| !leads(state.clusters.get(&order.cluster), &order.target.server)),
-            Self::Rejoin(id, primary) => {
-                state.orders.get(id).is_some_and(|order| leads(at_rest(&order.cluster), primary))
-            }
-            Self::Witness(cluster, id) => at_rest(cluster)
+                .is_some_and(|order| !is_primary(state.clusters.get(&order.cluster), &order.target.server)),
+            Self::Rejoin(id, primary) => state
+                .orders
+                .get(id)
+                .is_some_and(|order| is_primary(without_recovery(&order.cluster), primary)),
+            Self::Witness(cluster, id) => without_recovery(cluster)
                 .and_then(|cluster| cluster.witness.as_ref())
-                .is_some_and(|call| call.id == *id),
-            Self::Promoted(id) => state.recoveries.get(id).is_some_and(|made| {
-                let cluster = at_rest(&made.cluster).filter(|cluster| cluster.epoch == made.epoch + 1);
-                made.decision.as_ref().is_some_and(|decision| leads(cluster, &decision.candidate.server))
+                .is_some_and(|canary| canary.id == *id),
+            Self::Promoted(id) => state.recoveries.get(id).is_some_and(|recovery| {
+                let cluster =
+                    without_recovery(&recovery.cluster).filter(|cluster| cluster.epoch == recovery.epoch + 1);
+                recovery
+                    .decision
+                    .as_ref()
+                    .is_some_and(|decision| is_primary(cluster, &decision.candidate.server))
             }),
-            Self::Primary(cluster, server) => leads(at_rest(cluster), server),
-            Self::Member(cluster, server) => at_rest(cluster).is_some() && state.order_of(server).is_none(),
-            Self::Replica(cluster, server) => at_rest(cluster).is_some() && !leads(at_rest(cluster), server),
+            Self::Primary(cluster, server) => is_primary(without_recovery(cluster), server),
+            Self::Member(cluster, server) => {
+                without_recovery(cluster).is_some() && state.order_of(server).is_none()
+            }
+            Self::Replica(cluster, server) => {
+                without_recovery(cluster).is_some() && !is_primary(without_recovery(cluster), server)
+            }
         }
     }
 
-    /// Log index of the entry that it rests on; `None`: the record of the cluster as it is.
+    /// Returns the index of the log entry that grants the authorization, or `None` if it follows from the
+    /// cluster's current record.
     pub fn entry(&self) -> Option<u64> {
         match self {
             Self::Operation(id)
@@ -70,19 +83,21 @@ impl Warrant {
         }
     }
 
-    /// Whether only the leader acts on it.
+    /// Returns whether only the leader may use the authorization.
     pub fn is_the_leaders(&self) -> bool {
         !matches!(self, Self::Fence(_))
     }
 
-    /// Whether a step under way is cut when it falls: a rejoin may wait for a connection to a primary that was replaced meanwhile. A
-    /// witness's restart must end before a recovery stops that receiver.
+    /// Returns whether a running step is cancelled when this authorization is revoked.
+    ///
+    /// Only a rejoin is: it may be waiting to connect to a primary that has since been replaced. The restart
+    /// of a canary replica must finish, or it could start a receiver that a recovery has just stopped.
     pub fn cuts_its_step(&self) -> bool {
         matches!(self, Self::Rejoin(..))
     }
 }
 
-/// As permits and logs name it.
+/// The label used in permits and log lines. The checkers of the simulation and of the chaos harness parse it.
 impl fmt::Display for Warrant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -106,7 +121,7 @@ mod tests {
     };
 
     #[test]
-    fn a_recovery_leaves_only_the_fence_and_a_new_primary_is_not_fenced() {
+    fn recovery_revokes_all_but_fences_and_the_primary_is_never_fenced() {
         let name = ClusterId("c".into());
         let all = [
             Warrant::Fence(7),
@@ -115,14 +130,18 @@ mod tests {
             Warrant::Member(name.clone(), id(2)),
             Warrant::Member(name.clone(), id(3)),
         ];
-        let standing = |slot, primary| {
-            let cluster = Cluster { slot, primary: Some(id(primary)), ..samples::cluster(Flavor::MySql, 3) };
+        let validity = |active_recovery, primary| {
+            let cluster = Cluster {
+                slot: active_recovery,
+                primary: Some(id(primary)),
+                ..samples::cluster(Flavor::MySql, 3)
+            };
             let (clusters, orders) = ([(name.clone(), cluster)].into(), [(7, samples::order(3))].into());
             let state = State { clusters, orders, ..State::default() };
-            all.each_ref().map(|warrant| warrant.stands(&state))
+            all.each_ref().map(|authorization| authorization.stands(&state))
         };
-        assert_eq!(standing(None, 1), [true, true, true, true, false]);
-        assert_eq!(standing(Some(9), 1), [true, false, false, false, false]);
-        assert_eq!(standing(None, 3), [false, false, false, true, false]);
+        assert_eq!(validity(None, 1), [true, true, true, true, false]);
+        assert_eq!(validity(Some(9), 1), [true, false, false, false, false]);
+        assert_eq!(validity(None, 3), [false, false, false, true, false]);
     }
 }

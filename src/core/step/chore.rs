@@ -7,123 +7,84 @@ use serde::{Deserialize, Serialize};
 use super::{Coordinates, SourceOptions};
 use crate::{core::structure::boot_settings::BootSettings, model::gtid::GtidSet};
 
-/// What an operator has done to a server that keeps its place.
+/// A command on one server that does not change its role in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Chore {
-    /// Both threads of a channel run, or stand with all applied that was received.
+    /// Starts both threads of a channel, or stops them without losing relay log.
     Replicate {
-        /// Channel name.
         channel: String,
-        /// Whether they run.
+        /// `true` to start, `false` to stop.
         on: bool,
     },
-    /// Refuse clients' writes, or take them.
+    /// Makes the server read-only or writable.
     ReadOnly {
-        /// Whether they are refused.
+        /// `true` for read-only.
         on: bool,
     },
-    /// Apply what comes so many seconds late.
-    Delay {
-        /// Channel name.
-        channel: String,
-        /// How many.
-        seconds: u64,
-    },
-    /// Begin a new binlog.
+    /// Sets the replication delay.
+    Delay { channel: String, seconds: u64 },
+    /// Starts a new binlog file.
     FlushLogs,
-    /// Delete older binlogs.
+    /// Deletes old binlog files.
     PurgeLogs {
-        /// The first that is kept.
+        /// The first file to keep.
         before: String,
-        /// The address and the executed set of each delayed replica. Nothing that one of them lacks is deleted.
+        /// The address and the executed set of each delayed replica. Nothing that one of them lacks is
+        /// deleted.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         delayed: Vec<(String, GtidSet)>,
     },
-    /// Go on behind the transaction on which the applier stopped.
-    Skip {
-        /// Channel name.
-        channel: String,
-    },
-    /// Throw away what was received and not applied, and receive it anew.
-    ReceiveAnew {
-        /// Channel name.
-        channel: String,
-    },
-    /// Semi-sync, the replica's side: acknowledge what is received, or not.
-    Acknowledge {
-        /// Channel name.
-        channel: String,
-        /// Whether it does.
-        on: bool,
-    },
-    /// Semi-sync, the source's side: let a commit wait for so many acknowledgements.
+    /// Skips the transaction on which the applier stopped.
+    Skip { channel: String },
+    /// Discards the relay log and fetches it again from the source.
+    ReceiveAnew { channel: String },
+    /// Enables or disables the replica side of semi-sync.
+    Acknowledge { channel: String, on: bool },
+    /// Configures the source side of semi-sync.
     WaitForAcks {
-        /// How many; 0: it waits for none.
+        /// The number of acknowledgements that a commit waits for. 0 disables the source side.
         acks: u32,
     },
-    /// The primary replicates from one of its replicas, and goes on to take writes.
-    Pair {
-        /// Channel name.
-        channel: String,
-        /// From whom, and how.
-        options: SourceOptions,
-    },
-    /// Forget the source of a channel.
-    Unpair {
-        /// Channel name.
-        channel: String,
-    },
-    /// Write a mark into the binlog, by which servers without GTID find the same place on each other.
+    /// Makes the primary replicate from one of its replicas (a co-primary) while it stays writable.
+    Pair { channel: String, options: SourceOptions },
+    /// Removes the primary's channel from its co-primary.
+    Unpair { channel: String },
+    /// Writes a Pseudo-GTID marker to the binlog, so that the same event can be found on servers without
+    /// GTID.
     Mark {
-        /// Its name; no other is called so.
+        /// The marker's unique name.
         name: String,
     },
-    /// Find a place in the server's own binlogs: their end, or the one that is so many transactions behind a mark.
+    /// Finds a position in the server's own binlogs, relative to a Pseudo-GTID marker.
     FindPlace {
-        /// Name of the mark, and how many.
+        /// The marker's name and the number of transactions after it. `None` asks for the end of the binlogs.
         behind: Option<(String, u64)>,
     },
-    /// Say where the applier stands in the source's binlogs and in the server's own at one moment.
-    Stand {
-        /// Channel name.
-        channel: String,
-    },
-    /// Apply what stands before a place in the source's binlogs, and stop there.
+    /// Reads the applier's coordinates in the source's binlogs and in the server's own at the same moment.
+    Stand { channel: String },
+    /// Applies everything before the given coordinates, then stops.
     GoOn {
-        /// Channel name.
         channel: String,
-        /// The place.
+        /// Coordinates in the source's binlogs.
         until: Coordinates,
     },
-    /// Replicate by file and position from there on.
+    /// Points the server at a source by binlog file and position.
     PointAt {
-        /// Channel name.
         channel: String,
-        /// From whom, and how.
         options: SourceOptions,
-        /// Binlog of the source.
+        /// A binlog file of the source.
         file: String,
-        /// Where in it.
         position: u64,
     },
-    /// Commit an empty transaction under each of these names (MySQL).
-    CommitEmpty {
-        /// The names.
-        set: GtidSet,
-    },
-    /// Make the server's set of GTIDs anew without these, and delete its binlogs (MySQL).
-    RebuildWithout {
-        /// Channel name.
-        channel: String,
-        /// The names.
-        set: GtidSet,
-    },
-    /// Replicate with the account of the node's file from now on.
+    /// Commits an empty transaction for each GTID in `set` (MySQL).
+    CommitEmpty { set: GtidSet },
+    /// Deletes the server's binlogs and rebuilds its executed GTID set without `set` (MySQL).
+    RebuildWithout { channel: String, set: GtidSet },
+    /// Switches the channel to the replication account in the node's configuration file.
     RenewAccount {
-        /// Channel name.
         channel: String,
-        /// The source that must let it in.
+        /// The source, which must accept that account.
         options: SourceOptions,
     },
     /// Commits one small write on the primary, so that an idle cluster shows whether commits complete.
@@ -150,8 +111,8 @@ pub enum Chore {
 }
 
 impl Chore {
-    /// Whether it names an end: where nobody knows whether it was done, it is begun again. Skipping once more may lose another
-    /// transaction.
+    /// Returns whether the command may be retried after an unknown outcome. `Skip` may not: a second one
+    /// could skip another transaction.
     pub fn names_an_end(&self) -> bool {
         !matches!(self, Self::Skip { .. })
     }
@@ -162,14 +123,15 @@ impl fmt::Display for Chore {
         match self {
             Self::Replicate { on: true, .. } => f.write_str("start replication"),
             Self::Replicate { on: false, .. } => f.write_str("stop replication"),
-            Self::ReadOnly { on: true } => f.write_str("refuse clients' writes"),
-            Self::ReadOnly { on: false } => f.write_str("take clients' writes"),
-            Self::Delay { seconds, .. } => write!(f, "apply {seconds} s late"),
+            Self::ReadOnly { on: true } => f.write_str("set read-only"),
+            Self::ReadOnly { on: false } => f.write_str("make writable"),
+            Self::Delay { seconds, .. } => write!(f, "set the replication delay to {seconds} s"),
             Self::WriteProbe => f.write_str("commit a probe write"),
             Self::WaitForAcksBestEffort { acks, timeout_ms } => {
                 write!(
                     f,
-                    "let a commit wait for {acks} acknowledgements, for at most {timeout_ms} ms (semi-sync)"
+                    "make commits wait for {acks} semi-sync acknowledgement(s), for at most \
+                     {timeout_ms} ms"
                 )
             }
             Self::DisableSourceSide => f.write_str("disable the source side of semi-sync"),
@@ -179,34 +141,36 @@ impl fmt::Display for Chore {
             Self::Persist { .. } => {
                 f.write_str("persist read-only and the semi-sync settings for the next start")
             }
-            Self::FlushLogs => f.write_str("begin a new binlog"),
+            Self::FlushLogs => f.write_str("start a new binlog file"),
             Self::PurgeLogs { before, .. } => write!(f, "delete the binlogs before {before}"),
             Self::Skip { .. } => f.write_str("skip the transaction that cannot be applied"),
-            Self::ReceiveAnew { .. } => f.write_str("receive anew what is not applied"),
-            Self::Acknowledge { on: true, .. } => f.write_str("acknowledge what is received (semi-sync)"),
-            Self::Acknowledge { on: false, .. } => f.write_str("acknowledge nothing (semi-sync off)"),
+            Self::ReceiveAnew { .. } => f.write_str("discard the relay log and fetch it again"),
+            Self::Acknowledge { on: true, .. } => f.write_str("enable the replica side of semi-sync"),
+            Self::Acknowledge { on: false, .. } => f.write_str("disable the replica side of semi-sync"),
             Self::WaitForAcks { acks: 0 } => {
-                f.write_str("let no commit wait for acknowledgements (semi-sync off)")
+                f.write_str("stop commits from waiting for semi-sync acknowledgements")
             }
             Self::WaitForAcks { acks } => {
-                write!(f, "let a commit wait for {acks} acknowledgements (semi-sync)")
+                write!(f, "make commits wait for {acks} semi-sync acknowledgement(s)")
             }
             Self::Pair { options, .. } => {
-                write!(f, "replicate from {} as well, and take writes", options.source)
+                write!(f, "replicate from co-primary {} and stay writable", options.source)
             }
-            Self::Mark { name } => write!(f, "write the mark {name}"),
-            Self::FindPlace { .. } => f.write_str("find a place in its binlogs"),
-            Self::Stand { .. } => f.write_str("say where its applier stands"),
+            Self::Mark { name } => write!(f, "write the Pseudo-GTID marker {name}"),
+            Self::FindPlace { .. } => f.write_str("search its binlogs for a Pseudo-GTID marker"),
+            Self::Stand { .. } => f.write_str("read its binlog coordinates"),
             Self::GoOn { until: (file, position), .. } => {
-                write!(f, "apply up to {file}:{position}, and stop")
+                write!(f, "apply up to {file}:{position}, then stop")
             }
             Self::PointAt { options, file, position, .. } => {
-                write!(f, "replicate from {}, from {file}:{position} on", options.source)
+                write!(f, "replicate from {}, starting at {file}:{position}", options.source)
             }
-            Self::RebuildWithout { set, .. } => write!(f, "delete its binlogs, and forget {set}"),
-            Self::RenewAccount { .. } => f.write_str("replicate with the account of the nodes' files"),
-            Self::Unpair { .. } => f.write_str("replicate from nobody"),
-            Self::CommitEmpty { set } => write!(f, "commit empty transactions named {set}"),
+            Self::RebuildWithout { set, .. } => {
+                write!(f, "delete its binlogs and remove {set} from its GTID set")
+            }
+            Self::RenewAccount { .. } => f.write_str("switch to the configured replication account"),
+            Self::Unpair { .. } => f.write_str("stop replicating from the co-primary"),
+            Self::CommitEmpty { set } => write!(f, "commit empty transactions for {set}"),
         }
     }
 }

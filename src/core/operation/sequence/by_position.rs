@@ -1,8 +1,10 @@
-//! A move by file and position: the server is stopped, its place is found in the binlogs of the new source, and it is pointed there.
+//! Moves a replica by binlog file and position: stops it, finds the equivalent coordinates in the new
+//! source's binlogs, and points it there.
 //!
-//! One step away that is done by coordinates. A *guide* says where it stands in its source's binlogs and in its own at one moment: the
-//! new source where that reads the same binlogs, the old one where it follows the new. The server goes on up to that very event.
-//! Anywhere else the place is so many transactions behind the same mark.
+//! A move by one level uses a *reference replica*, which reports its position in its source's binlogs and in
+//! its own at the same moment. That is the new source if it is a sibling, or the old source if it replicates
+//! from the new one. The moved replica then applies up to exactly that event. Any other move counts
+//! transactions after a Pseudo-GTID marker.
 
 use std::mem;
 
@@ -20,12 +22,13 @@ use crate::{
     model::facts::{Channel, ServerFacts},
 };
 
-/// Between two looks at a server that is behind, milliseconds.
+/// Interval between polls of a server that has not caught up yet.
 const LOOK_AFTER_MS: u64 = 100;
 
 pub(super) struct ByPosition {
     way: Move,
-    /// Whom it replicates from now, where coordinates can lead away from there.
+    /// The current source. `None` if it is not a member or the replica is delayed, which rules out a
+    /// reference replica.
     old: Option<Target>,
     at: At,
 }
@@ -34,23 +37,23 @@ pub(super) struct ByPosition {
 struct Guide {
     server: Target,
     channel: String,
-    /// Whom it must follow for its word to count.
+    /// The source that it must still replicate from for its coordinates to be valid.
     source: Target,
 }
 
-/// How the place is looked for.
+/// The method for finding the coordinates on the new source.
 #[derive(Clone)]
 enum Search {
-    /// The server has stopped there.
+    /// Ask a reference replica. The moved replica has stopped at these coordinates.
     Guided(Guide, Coordinates),
-    /// It has stopped so many transactions behind that mark.
+    /// Search for a Pseudo-GTID marker. The moved replica has stopped this many transactions after it.
     Marked(String, u64),
 }
 
-/// What the last turn was.
+/// The action that was requested last.
 enum At {
     Begun,
-    /// It follows the new source already.
+    /// The replica already has the new source.
     There,
     NewRead(Target),
     OldRead(Target),
@@ -58,38 +61,38 @@ enum At {
     OwnPlaceRead,
     Waited(Search),
     Asked(Search),
-    /// It went on to the event that stands there in the binlogs of the new source.
+    /// The replica applied up to the event that has these coordinates in the new source's binlogs.
     Aligned(Coordinates),
     Pointed,
-    /// Stopped, in order to go on from where it stands; why, where it was not moved.
+    /// The replica was stopped in order to be restarted where it is. Holds the reason if the move failed.
     Resuming(Option<String>),
     Resumed(Option<String>),
 }
 
 impl Sequence for ByPosition {
-    fn next(&mut self, last: Ended, now: &Now<'_>) -> Result<Turn, String> {
-        let at = mem::replace(&mut self.at, At::Begun);
-        let may_stand = !matches!(at, At::NewRead(_) | At::Resumed(_));
-        let (at, turn) = match self.advance(at, last, now) {
-            Err(why) if may_stand => self.resume(Some(why)),
+    fn next(&mut self, last: Ended, context: &Now<'_>) -> Result<Turn, String> {
+        let phase = mem::replace(&mut self.at, At::Begun);
+        let may_be_stopped = !matches!(phase, At::NewRead(_) | At::Resumed(_));
+        let (phase, action) = match self.advance(phase, last, context) {
+            Err(why) if may_be_stopped => self.resume(Some(why)),
             next => next?,
         };
-        self.at = at;
-        Ok(turn)
+        self.at = phase;
+        Ok(action)
     }
 }
 
 impl ByPosition {
-    pub fn new(way: Move, found: &Channel, state: &State) -> Self {
-        let members = state.cluster_of(&way.server.server).into_iter().flat_map(|c| c.members.values());
-        let old = members.map(|member| member.target()).find(|member| receives_from(found, member));
-        let at = if found.source == way.source.address { At::There } else { At::Begun };
-        Self { way, old: old.filter(|_| found.delay_s == 0), at }
+    pub fn new(spec: Move, found: &Channel, state: &State) -> Self {
+        let members = state.cluster_of(&spec.server.server).into_iter().flat_map(|c| c.members.values());
+        let old_source = members.map(|member| member.target()).find(|member| receives_from(found, member));
+        let phase = if found.source == spec.source.address { At::There } else { At::Begun };
+        Self { way: spec, old: old_source.filter(|_| found.delay_s == 0), at: phase }
     }
 
-    fn advance(&self, at: At, last: Ended, now: &Now<'_>) -> Result<(At, Turn), String> {
+    fn advance(&self, phase: At, last: Ended, context: &Now<'_>) -> Result<(At, Turn), String> {
         let Move { server, channel, source, .. } = &self.way;
-        Ok(match at {
+        Ok(match phase {
             At::There => self.resume(None),
             At::Begun => match &self.old {
                 Some(old) => (At::NewRead(old.clone()), Turn::read(source)),
@@ -99,32 +102,34 @@ impl ByPosition {
                 None => (At::OldRead(old.clone()), Turn::read(&old)),
                 guide => self.stop(guide),
             },
-            At::OldRead(old) => self.stop(facts(last).ok().and_then(|said| guide(&old, &said, source))),
+            At::OldRead(old) => self.stop(facts(last).ok().and_then(|reading| guide(&old, &reading, source))),
             At::Stopped(Some(guide)) => {
-                let said = facts(last)?;
-                let found = said.channel(channel).ok_or("it does not say where it stands")?;
+                let reading = facts(last)?;
+                let found =
+                    reading.channel(channel).ok_or("the server did not report its replication position")?;
                 self.ask(Search::Guided(guide, found.executed_position.clone()))
             }
             At::Stopped(None) => last.map(|_| (At::OwnPlaceRead, find(server, None)))?,
             At::OwnPlaceRead => {
-                let place = last?.place.ok_or(
-                    "its binlogs do not end with a mark and what the same server wrote behind it: wait for the next mark \
-                     (policy binlog_marks_ms), or switch it to GTID",
+                let marker = last?.place.ok_or(
+                    "its binlogs do not end with a Pseudo-GTID marker followed only by writes from \
+                     the same server. Wait for the next marker (policy binlog_marks_ms), or switch it \
+                     to GTID",
                 )?;
-                self.ask(Search::Marked(place.mark, place.behind))
+                self.ask(Search::Marked(marker.mark, marker.behind))
             }
             At::Waited(search) => self.ask(search),
-            At::Asked(search) => match self.found(&search, last, now)? {
+            At::Asked(search) => match self.found(&search, last, context)? {
                 Some(next) => next,
-                None if now.ms < self.way.until_ms => (At::Waited(search), Turn::Pause(LOOK_AFTER_MS)),
+                None if context.ms < self.way.until_ms => (At::Waited(search), Turn::Pause(LOOK_AFTER_MS)),
                 None => {
                     return Err(format!(
-                        "its place is not found on {}, after {CATCH_UP_S} s",
+                        "its position was not found in the binlogs of {} within {CATCH_UP_S} s",
                         source.address
                     ));
                 }
             },
-            At::Aligned(from) => last.map(|_| self.point(from, now))?,
+            At::Aligned(from) => last.map(|_| self.point(from, context))?,
             At::Resuming(why) => (At::Resumed(why), self.replicate(true)),
             At::Resumed(Some(why)) => return Err(why),
             At::Pointed | At::Resumed(None) => last.map(|_| (At::Pointed, self.way.done()))?,
@@ -135,51 +140,60 @@ impl ByPosition {
         (At::Stopped(guide), self.replicate(false))
     }
 
-    /// By a stop first: an applier that was told to go on up to a place keeps that in mind while it runs.
+    /// Restarts replication from the current source. It stops first, because a running applier remembers an
+    /// earlier `UNTIL` clause.
     fn resume(&self, why: Option<String>) -> (At, Turn) {
         (At::Resuming(why), self.replicate(false))
     }
 
     fn replicate(&self, on: bool) -> Turn {
-        let chore = Chore::Replicate { channel: self.way.channel.clone(), on };
-        Turn::run(&self.way.server, Action::Tend(chore), POINT_MS)
+        let command = Chore::Replicate { channel: self.way.channel.clone(), on };
+        Turn::run(&self.way.server, Action::Tend(command), POINT_MS)
     }
 
     fn ask(&self, search: Search) -> (At, Turn) {
-        let turn = match &search {
-            Search::Marked(mark, behind) => find(&self.way.source, Some((mark.clone(), *behind))),
+        let action = match &search {
+            Search::Marked(marker, offset) => find(&self.way.source, Some((marker.clone(), *offset))),
             Search::Guided(guide, _) => {
-                let stand = Chore::Stand { channel: guide.channel.clone() };
-                Turn::run(&guide.server, Action::Tend(stand), POINT_MS)
+                let read_position = Chore::Stand { channel: guide.channel.clone() };
+                Turn::run(&guide.server, Action::Tend(read_position), POINT_MS)
             }
         };
-        (At::Asked(search), turn)
+        (At::Asked(search), action)
     }
 
-    /// `None` while who was asked has not come as far.
-    fn found(&self, search: &Search, last: Ended, now: &Now<'_>) -> Result<Option<(At, Turn)>, String> {
+    /// Handles the result of a search. Returns `None` while the queried server has not reached the replica's
+    /// position.
+    fn found(&self, search: &Search, last: Ended, context: &Now<'_>) -> Result<Option<(At, Turn)>, String> {
         let report = last?;
-        let Search::Guided(asked, stands) = search else {
-            return Ok(report.place.map(|there| self.point((there.file, there.position), now)));
+        let Search::Guided(reference, stopped_at) = search else {
+            return Ok(report.place.map(|found| self.point((found.file, found.position), context)));
         };
-        // Moved meanwhile, it would speak of other binlogs.
-        let counts = report.facts.is_some_and(|said| guide(&asked.server, &said, &asked.source).is_some());
-        let stand = report.stand.filter(|_| counts).ok_or_else(|| {
-            format!("{} does not say where it stands below {}", asked.server.address, asked.source.address)
+        // If the reference replica was moved meanwhile, its coordinates refer to another server's binlogs.
+        let is_valid = report
+            .facts
+            .is_some_and(|reading| guide(&reference.server, &reading, &reference.source).is_some());
+        let positions = report.stand.filter(|_| is_valid).ok_or_else(|| {
+            format!(
+                "{} did not report its position in the binlogs of {}",
+                reference.server.address, reference.source.address
+            )
         })?;
-        let (meet, from) = match asked.server.server == self.way.source.server {
-            true => (stand.applied, stand.written),
-            false => (stand.written, stand.applied),
+        let (apply_until, start_at) = match reference.server.server == self.way.source.server {
+            true => (positions.applied, positions.written),
+            false => (positions.written, positions.applied),
         };
-        Ok((!is_before(&meet, stands)).then(|| {
-            let go_on = Chore::GoOn { channel: self.way.channel.clone(), until: meet };
-            (At::Aligned(from), Turn::run(&self.way.server, Action::Tend(go_on), CATCH_UP_MS))
+        Ok((!is_before(&apply_until, stopped_at)).then(|| {
+            let apply = Chore::GoOn { channel: self.way.channel.clone(), until: apply_until };
+            (At::Aligned(start_at), Turn::run(&self.way.server, Action::Tend(apply), CATCH_UP_MS))
         }))
     }
 
-    fn point(&self, (file, position): Coordinates, now: &Now<'_>) -> (At, Turn) {
-        let options =
-            SourceOptions::of(&self.way.source.address, now.state.policy_of_server(&self.way.server.server));
+    fn point(&self, (file, position): Coordinates, context: &Now<'_>) -> (At, Turn) {
+        let options = SourceOptions::of(
+            &self.way.source.address,
+            context.state.policy_of_server(&self.way.server.server),
+        );
         let point = Chore::PointAt { channel: self.way.channel.clone(), options, file, position };
         (At::Pointed, Turn::run(&self.way.server, Action::Tend(point), POINT_MS))
     }
@@ -189,20 +203,22 @@ fn find(server: &Target, behind: Option<(String, u64)>) -> Turn {
     Turn::run(server, Action::Tend(Chore::FindPlace { behind }), CATCH_UP_MS)
 }
 
-/// The server as a guide below `source`. One that replicates by GTID is none: it may hold more than its position says.
-fn guide(server: &Target, said: &ServerFacts, source: &Target) -> Option<Guide> {
-    let [found] = &said.channels[..] else { return None };
+/// Returns `server` as a reference replica if it replicates from `source` by position. With GTID it may have
+/// more than its position says.
+fn guide(server: &Target, facts: &ServerFacts, source: &Target) -> Option<Guide> {
+    let [found] = &facts.channels[..] else { return None };
     let fits = !found.by_gtid && found.replicates() && receives_from(found, source);
     fits.then(|| Guide { server: server.clone(), channel: found.name.clone(), source: source.clone() })
 }
 
-/// Until it is connected, a channel goes on naming the identity of the source that it had before.
+/// Returns whether `channel` replicates from `source`. Until it has connected, a channel still reports its
+/// previous source's identity.
 fn receives_from(channel: &Channel, source: &Target) -> bool {
     channel.source == source.address
         || channel.replicates() && channel.is_from(&source.identity, &source.address)
 }
 
-/// In the binlogs of one server: `binlog.999999` is followed by `binlog.1000000`.
+/// Compares two coordinates on the same server. `binlog.999999` comes before `binlog.1000000`.
 fn is_before(one: &Coordinates, other: &Coordinates) -> bool {
     (one.0.len(), one) < (other.0.len(), other)
 }

@@ -1,4 +1,4 @@
-//! One job of an operation, as a sequence.
+//! Turns one job of an operation into a sequence.
 
 use super::{
     Ended, Listed, Now, POINT_MS, STEP_MS, Sequence, Turn, by_gtid::ByGtid, by_position::ByPosition, facts,
@@ -13,41 +13,42 @@ use crate::{
     model::{facts::Channel, gtid::GtidSet, server::ServerId},
 };
 
-/// How long a new source may take to come as far as the server that is moved below it, and a server to apply what it received.
+/// How long a new source may take to catch up with the moved replica, and a server to apply its relay log.
 pub const CATCH_UP_MS: u64 = CATCH_UP_S * 1_000;
 
-/// Where a member is.
+/// Returns the address and identity of a cluster member.
 pub fn target(state: &State, server: &ServerId) -> Option<Target> {
     state.cluster_of(server)?.members.get(server).map(|member| member.target())
 }
 
-/// What does a job. `back`: it takes another one back. `until_ms`: when a new source is waited for no longer.
-pub fn of(state: &State, job: &Job, back: bool, until_ms: u64) -> Result<Box<dyn Sequence>, String> {
-    let server = target(state, &job.server).ok_or("it is no member any more")?;
+/// Returns the sequence that carries out `job`. `is_rollback` says that the job reverses an earlier one, and
+/// `until_ms` is the deadline for a new source to catch up.
+pub fn of(state: &State, job: &Job, is_rollback: bool, until_ms: u64) -> Result<Box<dyn Sequence>, String> {
+    let server = target(state, &job.server).ok_or("the server is no longer a member of the cluster")?;
     Ok(match &job.deed {
-        Deed::Tend { chore, .. } => {
-            Box::new(Listed::new(vec![Turn::run(&server, Action::Tend(chore.clone()), POINT_MS)]))
+        Deed::Tend { chore: command, .. } => {
+            Box::new(Listed::new(vec![Turn::run(&server, Action::Tend(command.clone()), POINT_MS)]))
         }
         Deed::Leave { channel, .. } => Box::new(Leave::new(&server, channel)),
         Deed::Follow { channel, to, .. } => {
-            let source = target(state, to).ok_or("its source is no member any more")?;
-            let way = Move { server, channel: channel.clone(), source, until_ms };
-            Box::new(Follow { way, back, at: At::Begun })
+            let source = target(state, to).ok_or("the new source is no longer a member of the cluster")?;
+            let spec = Move { server, channel: channel.clone(), source, until_ms };
+            Box::new(Follow { way: spec, back: is_rollback, at: At::Begun })
         }
     })
 }
 
-/// A job that is done, for the record; `note`: what its sequence ended with.
+/// Returns the history text for a finished job. `note` is the summary that its sequence ended with.
 pub fn told(job: &Job, note: &str) -> String {
     match &job.deed {
         Deed::Tend { chore, .. } if note.is_empty() => format!("done: {chore}"),
         Deed::Tend { chore, .. } => format!("done: {chore}: {note}"),
-        Deed::Leave { .. } => "done: follows nobody".to_owned(),
+        Deed::Leave { .. } => "done: detached from its source".to_owned(),
         Deed::Follow { .. } => format!("done: {note}"),
     }
 }
 
-/// A server on its way below another one.
+/// The parameters of moving a replica to a new source.
 #[derive(Clone)]
 pub(super) struct Move {
     pub server: Target,
@@ -58,11 +59,11 @@ pub(super) struct Move {
 
 impl Move {
     pub fn done(&self) -> Turn {
-        Turn::Done(format!("follows {}", self.source.address))
+        Turn::Done(format!("replicates from {}", self.source.address))
     }
 }
 
-/// Chooses the method by how the server replicates now.
+/// Moves a replica by GTID or by position, depending on how it replicates now.
 struct Follow {
     way: Move,
     back: bool,
@@ -73,58 +74,64 @@ enum At {
     Begun,
     Read,
     Moving(Box<dyn Sequence>),
-    /// It was read after it could not be moved back, for this reason.
+    /// The replica was read again after moving it back had failed for this reason.
     NotMoved(String),
     Receiving(String),
 }
 
 impl Sequence for Follow {
-    fn next(&mut self, last: Ended, now: &Now<'_>) -> Result<Turn, String> {
+    fn next(&mut self, last: Ended, context: &Now<'_>) -> Result<Turn, String> {
         let Move { server, channel, source, .. } = &self.way;
-        let (at, turn) = match &mut self.at {
+        let (phase, action) = match &mut self.at {
             At::Begun => (At::Read, Turn::read_briefly(server)),
             At::Read => {
-                let below = facts(last)?;
-                if self.back && below.channel(channel).is_some_and(|found| only_stands(found, source)) {
-                    self.at = At::Receiving("its receiver could not be started again".into());
+                let replica_facts = facts(last)?;
+                if self.back && replica_facts.channel(channel).is_some_and(|found| only_stands(found, source))
+                {
+                    self.at = At::Receiving("its IO thread could not be restarted".into());
                     return Ok(Turn::run(
                         server,
                         Action::StartReceiver { channel: channel.clone() },
                         STEP_MS,
                     ));
                 }
-                self.at = At::Moving(match below.channel(channel).filter(|found| !found.by_gtid) {
-                    Some(found) => Box::new(ByPosition::new(self.way.clone(), found, now.state)),
-                    None => Box::new(ByGtid::new(self.way.clone(), below)),
+                self.at = At::Moving(match replica_facts.channel(channel).filter(|found| !found.by_gtid) {
+                    Some(found) => Box::new(ByPosition::new(self.way.clone(), found, context.state)),
+                    None => Box::new(ByGtid::new(self.way.clone(), replica_facts)),
                 });
-                return self.next(Ok(Default::default()), now);
+                return self.next(Ok(Default::default()), context);
             }
-            At::Moving(method) => match method.next(last, now) {
+            At::Moving(method) => match method.next(last, context) {
                 Err(why) if self.back => (At::NotMoved(why), Turn::read(server)),
-                turn => return turn,
+                action => return action,
             },
-            // Its former source does not answer: where it was not pointed elsewhere, it goes on as soon as that one does.
+            // The original source does not respond. If the replica still points at it, start the receiver, so
+            // that replication resumes when the source is back.
             At::NotMoved(why) => {
-                let said = facts(last).map_err(|_| why.clone())?;
-                said.channel(channel).filter(|found| found.source == source.address).ok_or(why.as_str())?;
+                let reading = facts(last).map_err(|_| why.clone())?;
+                reading
+                    .channel(channel)
+                    .filter(|found| found.source == source.address)
+                    .ok_or(why.as_str())?;
                 let start = Action::StartReceiver { channel: channel.clone() };
                 (At::Receiving(why.clone()), Turn::run(server, start, STEP_MS))
             }
             At::Receiving(why) => return last.map(|_| self.way.done()).map_err(|_| why.clone()),
         };
-        self.at = at;
-        Ok(turn)
+        self.at = phase;
+        Ok(action)
     }
 }
 
-/// It never left its source, and at most its receiver was stopped. To point it there anew would wait for that source to catch up, and on
-/// MariaDB for its whole relay log.
+/// Returns whether the channel still points at `source` and at most its receiver was stopped. Pointing it
+/// there again would needlessly wait for the source to catch up and, on MariaDB, for the whole relay log to
+/// be applied.
 fn only_stands(channel: &Channel, source: &Target) -> bool {
     let was_not_stopped = channel.applier_running || channel.applier_error.is_some();
     channel.by_gtid && channel.source == source.address && was_not_stopped
 }
 
-/// A server applies what it received, and forgets its source.
+/// Detaches a replica: applies its relay log and removes the channel.
 struct Leave {
     channel: String,
     steps: Listed,
@@ -143,12 +150,15 @@ impl Leave {
 }
 
 impl Sequence for Leave {
-    fn next(&mut self, last: Ended, now: &Now<'_>) -> Result<Turn, String> {
+    fn next(&mut self, last: Ended, context: &Now<'_>) -> Result<Turn, String> {
         let report = last?;
         let is_kept = report.facts.as_ref().is_some_and(|facts| facts.channel(&self.channel).is_some());
-        match self.steps.next(Ok(report), now)? {
-            // By a backup's lock, or for want of a grant; it would go on at the next start.
-            Turn::Done(note) if is_kept => Err(format!("its source could not be forgotten: {note}")),
+        match self.steps.next(Ok(report), context)? {
+            // A backup's lock or a missing grant kept the channel, so replication would resume at the next
+            // server start.
+            Turn::Done(note) if is_kept => {
+                Err(format!("its replication channel could not be removed: {note}"))
+            }
             turn => Ok(turn),
         }
     }

@@ -1,4 +1,4 @@
-//! Each sequence before servers that answer as a test says.
+//! Tests of the sequences against scripted servers.
 
 use super::{rejoin::Rejoin, *};
 use crate::{
@@ -19,29 +19,30 @@ fn state() -> State {
     State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() }
 }
 
-/// All turns but readings, and the end, in words. `answer` gets the number of the server.
+/// Runs a sequence and returns a description of each action except reads, followed by the error if it failed.
+/// `answer` receives the server's number and returns the result of the step.
 fn played(sequence: &mut dyn Sequence, mut answer: impl FnMut(u32, &Action) -> Ended) -> Vec<String> {
-    let (state, mut ms, mut told, mut last) = (state(), 0, Vec::new(), Ok(StepReport::default()));
+    let (state, mut ms, mut trace, mut last) = (state(), 0, Vec::new(), Ok(StepReport::default()));
     loop {
-        let turn = sequence.next(last, &Now { state: &state, ms });
+        let next = sequence.next(last, &Now { state: &state, ms });
         last = Ok(StepReport::default());
-        match turn {
+        match next {
             Ok(Turn::Run(Step { target, action, .. }, _)) => {
                 let n = target.identity.server_id;
                 last = answer(n, &action);
                 match action {
                     Action::ReadFacts => {}
-                    Action::Tend(chore) => told.push(format!("{n} {chore}")),
-                    action => told.push(format!("{n} {}", action.name())),
+                    Action::Tend(command) => trace.push(format!("{n} {command}")),
+                    action => trace.push(format!("{n} {}", action.name())),
                 }
             }
             Ok(Turn::Commit(Change::AdvanceOrder { stage, .. })) => {
-                told.extend(format!("{stage:?}").split(' ').next().map(str::to_owned));
+                trace.extend(format!("{stage:?}").split(' ').next().map(str::to_owned));
             }
-            Ok(Turn::Commit(change)) => told.push(change.name().to_owned()),
+            Ok(Turn::Commit(change)) => trace.push(change.name().to_owned()),
             Ok(Turn::Pause(pause_ms)) => ms += pause_ms,
-            Ok(Turn::Done(_)) => return told,
-            Err(why) => return [told, vec![format!("failed: {why}")]].concat(),
+            Ok(Turn::Done(_)) => return trace,
+            Err(why) => return [trace, vec![format!("failed: {why}")]].concat(),
         }
     }
 }
@@ -61,20 +62,21 @@ fn holding(n: u32, until: u32) -> ServerFacts {
     }
 }
 
-/// Server 3 goes below that one.
-fn moving(to: u32, back: bool) -> Box<dyn Sequence> {
-    let deed = Deed::Follow { channel: String::new(), from: None, to: id(to) };
-    job::of(&state(), &Job { server: id(3), deed }, back, 1_000).unwrap()
+/// Returns the sequence that moves server 3 below server `to`.
+fn moving(to: u32, is_rollback: bool) -> Box<dyn Sequence> {
+    let kind = Deed::Follow { channel: String::new(), from: None, to: id(to) };
+    job::of(&state(), &Job { server: id(3), deed: kind }, is_rollback, 1_000).unwrap()
 }
 
 #[test]
 fn a_server_is_pointed_only_at_a_source_that_holds_all_it_had_when_it_stopped() {
-    for (most, expected) in [(11, &[][..]), (13, &["3 stop_receiver"]), (14, &["3 stop_receiver", "3 point"])]
+    for (source_max, expected) in
+        [(11, &[][..]), (13, &["3 stop_receiver"]), (14, &["3 stop_receiver", "3 point"])]
     {
         let mut has = 9;
-        let mut told = played(&mut *moving(2, false), |n, action| match (n, action) {
+        let mut trace = played(&mut *moving(2, false), |n, action| match (n, action) {
             (2, _) => {
-                has = most.min(has + 1);
+                has = source_max.min(has + 1);
                 says(holding(2, has))
             }
             (_, Action::ReadFacts) => says(holding(3, 12)),
@@ -85,52 +87,57 @@ fn a_server_is_pointed_only_at_a_source_that_holds_all_it_had_when_it_stopped() 
                 says(stopped)
             }
         });
-        if most < 14 {
-            assert!(told.pop().unwrap().contains("db2:3306 still lacks 1 transactions"));
+        if source_max < 14 {
+            assert!(trace.pop().unwrap().contains("db2:3306 still lacks 1 transactions"));
         }
-        assert_eq!(told, expected);
+        assert_eq!(trace, expected);
     }
 }
 
 #[test]
-fn who_is_there_needs_nothing_and_who_goes_back_to_a_dead_source_receives_again() {
+fn finished_move_does_nothing_and_rollback_to_a_dead_source_starts_the_receiver() {
     assert_eq!(played(&mut *moving(1, false), |n, _| says(holding(n, 5))), [""; 0]);
     let dead = |n, _: &Action| if n == 3 { says(holding(3, 5)) } else { fails(false) };
     assert_eq!(played(&mut *moving(1, true), dead), ["3 start_receiver"]);
-    assert_eq!(played(&mut *moving(2, true), dead), ["failed: no"], "it was pointed elsewhere");
+    assert_eq!(
+        played(&mut *moving(2, true), dead),
+        ["failed: no"],
+        "the replica does not point at that source"
+    );
 }
 
 #[test]
-fn a_broken_source_is_not_waited_for_and_who_never_left_receives_again_at_once() {
+fn broken_source_is_not_awaited_and_an_unmoved_replica_restarts_at_once() {
     let answer = |n, _: &Action| {
-        let mut said = holding(n, n);
-        for channel in &mut said.channels {
+        let mut reading = holding(n, n);
+        for channel in &mut reading.channels {
             match n {
                 2 => (channel.applier_running, channel.applier_error) = (false, Some((1062, "twice".into()))),
                 _ => channel.receiver = Receiver::Stopped,
             }
         }
-        says(said)
+        says(reading)
     };
     assert_eq!(
         played(&mut *moving(2, false), answer),
-        ["failed: db2:3306 does not catch up: its applier stopped with error 1062"]
+        ["failed: db2:3306 cannot catch up: its SQL thread stopped with error 1062"]
     );
-    let alone =
-        |n, action: &Action| if n == 3 { answer(n, action) } else { panic!("its source is waited for") };
-    assert_eq!(played(&mut *moving(1, true), alone), ["3 start_receiver"]);
+    let only_server_3 =
+        |n, action: &Action| if n == 3 { answer(n, action) } else { panic!("the source must not be read") };
+    assert_eq!(played(&mut *moving(1, true), only_server_3), ["3 start_receiver"]);
 }
 
-/// 2 follows 1, 3 and 4 follow 2, by position; 3 has applied up to 500, each guide says 700 and has written up to 900.
+/// Scripts a topology without GTID in which 2 replicates from 1, and 3 and 4 from 2. Server 3 has applied up
+/// to position 500. A reference replica has applied up to 700 and written up to 900.
 fn by_position(n: u32, action: &Action) -> Ended {
     let source = if n > 2 { 2 } else { 1 };
     let at = |of: u32, position| (format!("of{of}.1"), position);
-    let mut said = samples::facts(Flavor::MySql, n);
-    for channel in &mut said.channels {
+    let mut reading = samples::facts(Flavor::MySql, n);
+    for channel in &mut reading.channels {
         *channel = samples::channel(Flavor::MySql, source);
         (channel.by_gtid, channel.executed_position) = (false, at(source, 500));
     }
-    let mut report = says(said)?;
+    let mut report = says(reading)?;
     match action {
         Action::Tend(Chore::Stand { .. }) => {
             report.stand = Some(Stand { applied: at(source, 700), written: at(n, 900) })
@@ -144,31 +151,31 @@ fn by_position(n: u32, action: &Action) -> Ended {
 }
 
 #[test]
-fn one_step_away_the_place_is_known_by_coordinates() {
-    for (to, guide, meet, from) in [(1, 2, "of2.1:900", "of1.1:700"), (4, 4, "of2.1:700", "of4.1:900")] {
+fn move_by_one_level_uses_a_reference_replica() {
+    for (to, reference, until, from) in [(1, 2, "of2.1:900", "of1.1:700"), (4, 4, "of2.1:700", "of4.1:900")] {
         let expected = [
             "3 stop replication".to_owned(),
-            format!("{guide} say where its applier stands"),
-            format!("3 apply up to {meet}, and stop"),
-            format!("3 replicate from db{to}:3306, from {from} on"),
+            format!("{reference} read its binlog coordinates"),
+            format!("3 apply up to {until}, then stop"),
+            format!("3 replicate from db{to}:3306, starting at {from}"),
         ];
         assert_eq!(played(&mut *moving(to, false), by_position), expected);
     }
 }
 
 #[test]
-fn a_guide_by_gtid_is_none() {
-    let told = played(&mut *moving(1, false), |n, action| match n {
+fn gtid_replica_is_not_used_as_a_reference() {
+    let trace = played(&mut *moving(1, false), |n, action| match n {
         2 => says(holding(2, 5)),
         _ => by_position(n, action),
     });
-    assert_eq!(told.last().unwrap(), "3 replicate from db1:3306, from of1.1:333 on");
+    assert_eq!(trace.last().unwrap(), "3 replicate from db1:3306, starting at of1.1:333");
 }
 
 #[test]
-fn nobody_is_pointed_by_a_guide_that_was_moved_or_is_behind_and_whatever_fails_the_server_goes_on() {
-    type Spoil = fn(&Action, StepReport) -> Ended;
-    let spoilers: [Spoil; 3] = [
+fn failed_move_by_position_restarts_replication_from_the_old_source() {
+    type Fault = fn(&Action, StepReport) -> Ended;
+    let faults: [Fault; 3] = [
         |_, mut report| {
             if report.stand.is_some() {
                 report.facts = by_position(2, &Action::ReadFacts)?.facts;
@@ -183,11 +190,11 @@ fn nobody_is_pointed_by_a_guide_that_was_moved_or_is_behind_and_whatever_fails_t
             if matches!(action, Action::Tend(Chore::GoOn { .. })) { fails(true) } else { Ok(report) }
         },
     ];
-    for spoil in spoilers {
-        let mut told = played(&mut *moving(4, false), |n, action| spoil(action, by_position(n, action)?));
-        assert!(told.pop().unwrap().starts_with("failed"), "{told:?}");
-        assert!(told.iter().all(|turn| !turn.contains("replicate from")), "{told:?}");
-        assert_eq!(told[told.len() - 2..], ["3 stop replication", "3 start replication"]);
+    for fault in faults {
+        let mut trace = played(&mut *moving(4, false), |n, action| fault(action, by_position(n, action)?));
+        assert!(trace.pop().unwrap().starts_with("failed"), "{trace:?}");
+        assert!(trace.iter().all(|entry| !entry.contains("replicate from")), "{trace:?}");
+        assert_eq!(trace[trace.len() - 2..], ["3 stop replication", "3 start replication"]);
     }
 }
 
@@ -195,27 +202,27 @@ fn nobody_is_pointed_by_a_guide_that_was_moved_or_is_behind_and_whatever_fails_t
 fn a_returned_server_is_pointed_only_when_the_primary_holds_all_that_it_has() {
     let rejoined = |returned: ServerFacts, points: bool| {
         let mut rejoin = Rejoin::new(samples::order(3), samples::member(Flavor::MySql, 1).target());
-        let told = played(&mut rejoin, |n, action| match (n, action) {
+        let trace = played(&mut rejoin, |n, action| match (n, action) {
             (1, _) => says(holding(1, 9)),
             (_, Action::Point { .. }) if !points => fails(true),
             _ => says(returned.clone()),
         });
-        told[1..].join(", ")
+        trace[1..].join(", ")
     };
     assert_eq!(rejoined(holding(3, 9), true), "Rejoining, 3 point, Rejoined");
     assert_eq!(rejoined(holding(3, 9), false), "Rejoining, 3 point, Waiting, failed: no");
     assert_eq!(rejoined(holding(3, 10), true), "Quarantined");
     let elsewhere = ServerFacts { channels: vec![samples::channel(Flavor::MySql, 2)], ..holding(3, 9) };
     assert!(rejoined(elsewhere, true).starts_with("3 stop_receiver, Rejoining"));
-    let open = ServerFacts { read_only: false, super_read_only: Some(false), ..holding(3, 9) };
-    assert!(rejoined(open, true).starts_with("failed: it is writable again"));
+    let writable = ServerFacts { read_only: false, super_read_only: Some(false), ..holding(3, 9) };
+    assert!(rejoined(writable, true).starts_with("failed: the server is writable again"));
 }
 
 #[test]
-fn a_witness_whose_restart_may_still_land_is_not_settled() {
+fn canary_restart_with_an_unknown_result_is_not_settled() {
     let (cluster, target) =
         (samples::cluster(Flavor::MySql, 1).id, samples::member(Flavor::MySql, 2).target());
-    let call = Witness {
+    let canary = Witness {
         id: 5,
         target,
         channel: String::new(),
@@ -224,16 +231,16 @@ fn a_witness_whose_restart_may_still_land_is_not_settled() {
         settled: false,
         answered: false,
     };
-    for (end, then) in [
+    for (end, expected) in [
         (says(holding(2, 1)), "settle_witness"),
         (fails(false), "settle_witness"),
         (fails(true), "failed: no"),
     ] {
-        let told = played(&mut witness::restart(cluster.clone(), call.clone()), |_, _| end.clone());
-        assert_eq!(told, ["2 restart_receiver", then]);
+        let trace = played(&mut witness::restart(cluster.clone(), canary.clone()), |_, _| end.clone());
+        assert_eq!(trace, ["2 restart_receiver", expected]);
     }
-    let told = played(&mut witness::settle(cluster, call), |n, _| says(holding(n, 1)));
-    assert_eq!(told, ["2 kill_predecessors", "2 start_receiver", "settle_witness"]);
+    let trace = played(&mut witness::settle(cluster, canary), |n, _| says(holding(n, 1)));
+    assert_eq!(trace, ["2 kill_predecessors", "2 start_receiver", "settle_witness"]);
 }
 
 #[test]
@@ -243,22 +250,22 @@ fn a_broken_replica_of_mariadb_keeps_its_receiver() {
     let channel = &mut broken.channels[0];
     (channel.received, channel.applier_running, channel.applier_error) =
         (received.clone(), false, Some((1062, "twice".into())));
-    let told = played(&mut *moving(2, false), |n, action| match (n, action) {
+    let trace = played(&mut *moving(2, false), |n, action| match (n, action) {
         (3, Action::ReadFacts) => says(broken.clone()),
         (3, _) => fails(true),
         _ => says(ServerFacts { executed: received.clone(), ..samples::facts(Flavor::MariaDb, n) }),
     });
-    assert!(told[0].starts_with("failed: its applier is broken"), "{told:?}");
+    assert!(trace[0].starts_with("failed: its applier is broken"), "{trace:?}");
 }
 
 #[test]
-fn what_a_former_primary_wrote_while_it_was_left_behind_is_no_harmless_flush() {
+fn own_writes_of_a_left_behind_former_primary_lead_to_quarantine() {
     for (channels, end) in [(vec![samples::channel(Flavor::MySql, 1)], "Rejoined"), (vec![], "Quarantined")] {
         let returned =
             ServerFacts { channels, executed: samples::set(&format!("{}:1", id(3))), ..holding(3, 1) };
         let order = StandingOrder { cause: Cause::LeftBehind, ..samples::order(3) };
         let mut rejoin = Rejoin::new(order, samples::member(Flavor::MySql, 1).target());
-        let told = played(&mut rejoin, |n, _| says(if n == 1 { holding(1, 9) } else { returned.clone() }));
-        assert_eq!(told.last().unwrap(), end);
+        let trace = played(&mut rejoin, |n, _| says(if n == 1 { holding(1, 9) } else { returned.clone() }));
+        assert_eq!(trace.last().unwrap(), end);
     }
 }

@@ -1,4 +1,5 @@
-//! A witness's receiver is restarted, and seen to run again (ADR 0005).
+//! Restarts the receiver of a canary replica, to test whether an unresponsive primary still accepts
+//! connections (ADR 0005).
 
 use super::{Ended, Listed, NotDone, Now, STEP_MS, Sequence, Turn};
 use crate::{
@@ -6,26 +7,28 @@ use crate::{
     model::server::ClusterId,
 };
 
-/// A stop may be slow (2.0 s on MySQL while it connects to a silent host): nobody waits for it but this step.
+/// Timeout of the restart. The stop may be slow (2.0 s on MySQL while it connects to an unresponsive host),
+/// but only this step waits for it.
 const RESTART_MS: u64 = 10_000;
 
-/// For the leader that called it, right after the commit.
+/// Returns the sequence that the leader runs right after committing its choice of a canary.
 pub fn restart(cluster: ClusterId, witness: Witness) -> impl Sequence {
     Restart { cluster, witness, at: At::Called }
 }
 
-/// For whoever finds the call open. A session that a predecessor left may still send something: it is gone first.
+/// Returns the sequence for a restart whose result is unknown. It kills earlier leaders' sessions, which
+/// could still send a statement, and then starts the receiver.
 pub fn settle(cluster: ClusterId, witness: Witness) -> impl Sequence {
     let start = Action::StartReceiver { channel: witness.channel.clone() };
     Listed::new(vec![
         Turn::run(&witness.target, Action::KillPredecessors, STEP_MS),
         Turn::run(&witness.target, start, STEP_MS),
-        settled(&cluster, &witness, "its receiver was seen started".into()),
+        settled(&cluster, &witness, "its IO thread is confirmed started".into()),
     ])
 }
 
-fn settled(cluster: &ClusterId, witness: &Witness, said: String) -> Turn {
-    Turn::Commit(Change::SettleWitness { cluster: cluster.clone(), witness: witness.id, said })
+fn settled(cluster: &ClusterId, witness: &Witness, message: String) -> Turn {
+    Turn::Commit(Change::SettleWitness { cluster: cluster.clone(), witness: witness.id, said: message })
 }
 
 struct Restart {
@@ -42,20 +45,22 @@ enum At {
 
 impl Sequence for Restart {
     fn next(&mut self, last: Ended, _: &Now<'_>) -> Result<Turn, String> {
-        let Self { cluster, witness, at } = self;
-        let said = match (&at, last) {
+        let Self { cluster, witness, at: phase } = self;
+        let message = match (&phase, last) {
             (At::Called, _) => {
-                *at = At::Restarted;
+                *phase = At::Restarted;
                 let restart = Action::RestartReceiver { channel: witness.channel.clone() };
                 return Ok(Turn::run(&witness.target, restart, RESTART_MS));
             }
             (At::Restarted, Ok(_)) => "its receiver was restarted".to_owned(),
-            (At::Restarted, Err(NotDone { why, may_land: false })) => format!("it was not restarted: {why}"),
+            (At::Restarted, Err(NotDone { why, may_land: false })) => {
+                format!("its IO thread was not restarted: {why}")
+            }
             (At::Settled, Ok(_)) => return Ok(Turn::Done(String::new())),
-            // The call stays open, and is settled as a successor would.
-            (_, Err(not_done)) => return Err(not_done.why),
+            // The restart stays unsettled in the log, and [`settle`] deals with it later.
+            (_, Err(failure)) => return Err(failure.why),
         };
-        *at = At::Settled;
-        Ok(settled(cluster, witness, said))
+        *phase = At::Settled;
+        Ok(settled(cluster, witness, message))
     }
 }
