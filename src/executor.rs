@@ -1,9 +1,10 @@
-//! One step of a plan -> SQL on one server. Takes no decision, keeps no record; every end is *done* (seen on the same
-//! session), *refused* (nothing was changed) or *unknown* (it may still land).
+//! Runs one step as SQL on one server. The executor makes no decisions and keeps no history. A step is *done*
+//! (confirmed on the same session), *refused* (nothing was changed) or *unknown* (it may still take effect).
 //!
-//! A step runs over a session that was opened ahead of need: new logins hang exactly when one is needed (a commit
-//! that waits for an acknowledgement can hold the lock a login takes). The session is marked by a user-level lock, so
-//! that other nodes, and this one after a restart, find it and end it.
+//! Steps use sessions that were opened in advance, because new logins tend to hang exactly when they are
+//! needed: a commit that waits for a semi-sync acknowledgement can hold a lock that a login needs. Each
+//! session holds a user-level lock (the *session lock*), so that other nodes, or this one after a restart,
+//! can find and kill it.
 
 mod actions;
 mod admin;
@@ -41,24 +42,24 @@ use crate::{
     session::Account,
 };
 
-/// What this node's executor needs to know.
+/// The configuration of this node's executor.
 #[derive(Debug, Clone)]
 pub struct ExecutorOptions {
-    /// Name of the group.
+    /// The name of the Raft group.
     pub group: String,
-    /// This node's number.
+    /// This node's id.
     pub node: u64,
-    /// How it logs in to servers.
+    /// The account that the executor logs in with.
     pub account: Account,
-    /// What replicas are given when they are pointed at a source; how they connect is a matter of `channels`.
+    /// The account that replicas are given when they are pointed at a source.
     pub replication: Account,
-    /// How they are encrypted, and what is known of the servers.
+    /// The TLS settings of replication channels, and what is known about access to each server.
     pub channels: Channels,
-    /// Numbers of all nodes of the group, this one included, that may have sessions on servers.
+    /// The ids of all nodes that may have sessions on servers, including this one.
     pub nodes: Vec<u64>,
 }
 
-/// Carries out steps. Steps on one server run one after another, those on different servers side by side.
+/// Runs steps. Steps on one server run in order, and steps on different servers in parallel.
 #[derive(Debug)]
 pub struct Executor {
     options: Mutex<Arc<ExecutorOptions>>,
@@ -67,11 +68,11 @@ pub struct Executor {
     write_probes: WriteProbes,
 }
 
-/// A mutex of this module is never held across an await or a panic.
+/// The `expect` message for this module's mutexes, which are never held across an await or a panic.
 const NOT_POISONED: &str = "no code panics while it holds this lock";
 
 impl Executor {
-    /// An executor without sessions.
+    /// Creates an executor with no open sessions.
     pub fn new(options: ExecutorOptions) -> Self {
         Self {
             options: Mutex::new(Arc::new(options)),
@@ -81,56 +82,59 @@ impl Executor {
         }
     }
 
-    /// For whoever notices this process' pauses: permits from before one are void.
+    /// Returns the stall detector, which the node must keep updated. A stall of this process invalidates all
+    /// earlier permits.
     pub fn pulse(&self) -> Arc<Pulse> {
         self.pulse.clone()
     }
 
-    /// Opens a session to the server in the background and keeps it: pinged, and opened again after its end. Told
-    /// another address, it moves there.
+    /// Opens a session to the server in the background, and keeps it alive by pinging and reconnecting. If
+    /// the server's address has changed, the session is replaced.
     pub fn prepare(&self, target: &Target) {
         let slot = self.slot(target);
         slot.keep(self.options());
     }
 
-    /// Ends the session to a server and keeps none.
+    /// Closes the session to a server and stops reconnecting.
     pub fn forget(&self, server: &ServerId) {
         if let Some(slot) = self.slots.lock().expect(NOT_POISONED).remove(server) {
             slot.end();
         }
     }
 
-    /// Cuts every session, also one with a statement in flight (its step ends *unknown*), after a pause of this node:
-    /// what was sent before it has no permit any more. Sessions are opened again in the background.
+    /// Drops every session after this node has stalled, because the permits of earlier statements are no
+    /// longer valid. Running steps end as *unknown*. The sessions are reopened in the background.
     pub fn drop_all(&self) {
         for slot in self.slots.lock().expect(NOT_POISONED).values() {
             slot.cut();
         }
     }
 
-    /// Cuts the sessions on which a step runs (it ends *unknown*), when this node begins to lead: what an earlier term
-    /// began has no permit in this one. Idle sessions carry nothing, and are needed soon.
+    /// Drops the sessions that are running a step, which ends as *unknown*. Called when this node becomes
+    /// leader, because permits from an earlier term are not valid. Idle sessions are kept, as they will be
+    /// needed soon.
     pub fn drop_busy(&self) {
         for slot in self.slots.lock().expect(NOT_POISONED).values().filter(|slot| slot.is_lent()) {
             slot.cut();
         }
     }
 
-    /// Tells which nodes there are, for finding their sessions.
+    /// Sets the ids of the nodes whose sessions may have to be found and killed.
     pub fn set_nodes(&self, nodes: Vec<u64>) {
         let mut options = self.options.lock().expect(NOT_POISONED);
         *options = Arc::new(ExecutorOptions { nodes, ..ExecutorOptions::clone(&options) });
     }
 
-    /// Opens the session to a server, where there is none; since when it is there, or a sentence. What is confirmed
-    /// afterwards covers it ([`Permit::confirmed`]).
+    /// Opens a session to the server unless there is one, and returns when it was opened. Only a permit that
+    /// is confirmed after that time covers the session ([`Permit::confirmed`]).
     pub async fn open(&self, target: &Target, deadline: Duration) -> Result<Instant, String> {
         let until = Instant::now() + deadline;
         self.slot(target).ready(&self.options(), &target.identity, until).await
     }
 
-    /// Carries out one step over the session that is open, ending at `deadline` at the latest. Before every statement the
-    /// permit is looked at, and whether this process slept since it was confirmed; the session must be older than that.
+    /// Runs one step on the open session, within `deadline`. Before every statement it checks that the permit
+    /// is valid and that this process has not stalled since the permit was confirmed. The session must be
+    /// older than the permit.
     pub async fn run(&self, permit: &Permit, step: &Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
         let options = self.options();
@@ -140,11 +144,11 @@ impl Executor {
             return self.write_probes.run(probe).await;
         }
         let slot = self.slot(&step.target);
-        let lent = match slot.lend(permit, &self.pulse, until).await {
-            Ok(lent) => lent,
+        let session = match slot.lend(permit, &self.pulse, until).await {
+            Ok(session) => session,
             Err(end) => return end,
         };
-        let mut run = Run::new(lent, options, permit, &self.pulse, step, until);
+        let mut run = Run::new(session, options, permit, &self.pulse, step, until);
         let end = actions::run(&mut run, &step.action).await;
         run.finish(end)
     }

@@ -1,4 +1,4 @@
-//! What each action is in SQL. One function an action; the order of its statements is the recipe.
+//! The SQL for each action. Every action has one function, and the order of its statements matters.
 
 mod acknowledge;
 mod apply;
@@ -28,7 +28,7 @@ pub(super) use self::sessions::{LOOK_AFTER, NO_SUCH_THREAD, kill_connection};
 use super::batch::{Run, done};
 use crate::core::step::{Action, StepEnd};
 
-/// Carries out one action.
+/// Runs one action and returns its result.
 pub(super) async fn run(run: &mut Run<'_>, action: &Action) -> StepEnd {
     perform(run, action).await.unwrap_or_else(|end| end)
 }
@@ -62,9 +62,9 @@ async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEnd, StepEnd>
         Action::MakeWritable { must_hold } => fence::make_writable(run, must_hold).await,
         Action::MakeReadOnly { lock_wait_s } => fence::make_read_only(run, *lock_wait_s).await,
         Action::VerifyWrite { recovery, epoch } => verify::write(run, recovery, *epoch).await,
-        Action::Mark { claim, instead_of } => mark::mark(run, claim.as_ref(), instead_of).await,
+        Action::Mark { claim: marker, instead_of } => mark::mark(run, marker.as_ref(), instead_of).await,
         Action::EnableEvents { events } => events::enable(run, events).await,
-        Action::Tend(chore) => tend::tend(run, chore).await,
+        Action::Tend(command) => tend::tend(run, command).await,
         Action::ListBlockers { older_than_ms } => sessions::list_blockers(run, *older_than_ms).await,
         Action::KillWriters => sessions::kill_writers(run).await,
         Action::KillPredecessors => sessions::kill_predecessors(run).await,

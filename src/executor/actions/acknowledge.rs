@@ -1,4 +1,4 @@
-//! Semi-sync on the replica's side.
+//! Enables or disables the replica side of semi-sync.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::{
 /// Interval between two reads of a receiver that is connecting.
 const LOOK_AFTER: Duration = Duration::from_millis(20);
 
-/// Takes effect when the receiver connects anew.
+/// Changes the setting and restarts a running receiver, because the change takes effect only when it
+/// reconnects.
 pub(super) async fn set(run: &mut Run<'_>, name: &str, on: bool) -> Result<StepEnd, StepEnd> {
     let mut profile = run.profile()?;
     if profile.semi_replica.is_none() {
@@ -23,18 +24,19 @@ pub(super) async fn set(run: &mut Run<'_>, name: &str, on: bool) -> Result<StepE
     }
     let Some(names) = profile.semi_replica else {
         if !on {
-            run.note("no semi-sync replica plug-in is loaded");
+            run.note("the semi-sync replica plugin is not loaded");
             return Ok(done(run.facts().await?));
         }
         return Err(run.refuse(
-            "the semi-sync replica plug-in is not loaded: INSTALL PLUGIN rpl_semi_sync_replica SONAME 'semisync_replica.so'; where the server \
-             answers 1290 it is a replica: set its super_read_only off for that moment",
+            "the semi-sync replica plugin is not loaded. Run INSTALL PLUGIN rpl_semi_sync_replica \
+             SONAME 'semisync_replica.so'. If that fails with error 1290, switch super_read_only off \
+             while you run it",
         ));
     };
     let facts = sessions::alone(run).await?;
-    let received = channel(&facts, name).is_some_and(|found| found.receiver != Receiver::Stopped);
+    let is_receiving = channel(&facts, name).is_some_and(|found| found.receiver != Receiver::Stopped);
     let switch = format!("SET GLOBAL {}_enabled={}", names.replica(), if on { "ON" } else { "OFF" });
-    if !received {
+    if !is_receiving {
         return Ok(done(run.change_all(&[switch]).await?));
     }
     receiver::stop(run, name).await?;
@@ -43,7 +45,9 @@ pub(super) async fn set(run: &mut Run<'_>, name: &str, on: bool) -> Result<StepE
     let mut facts = run.facts().await?;
     while channel(&facts, name).is_none_or(|found| found.receiver != Receiver::Running) {
         if run.left() <= LOOK_AFTER * 2 {
-            return Err(run.unknown("switched, but its receiver is not connected yet".to_owned()));
+            return Err(
+                run.unknown("the setting was changed, but the IO thread has not reconnected yet".to_owned())
+            );
         }
         tokio::time::sleep(LOOK_AFTER).await;
         facts = run.facts().await?;

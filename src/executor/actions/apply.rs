@@ -1,4 +1,4 @@
-//! Waiting for the applier, and forgetting a source once everything from it is applied.
+//! Waits for the applier, and removes a channel once its relay log is applied.
 
 use std::time::Duration;
 
@@ -19,25 +19,29 @@ use crate::{
     session::literal,
 };
 
-/// One wait on the server; an applier that stops with an error is noticed after at most this.
+/// The longest single wait on the server. An applier that stops with an error is noticed within this time.
 const SLICE: Duration = Duration::from_millis(250);
-/// Between two looks where there is nothing on the server to wait for.
+/// Polling interval for conditions that the server cannot wait for.
 const LOOK_AFTER: Duration = Duration::from_millis(5);
-/// How long a drained server on which writes would wait is asked again before that is told: most such locks are short, and
-/// whoever decides may know a better one.
+/// How long a drain waits for a lock that blocks writes before reporting it. Most such locks are short, but
+/// the caller may have a better candidate.
 const HELD_OFF_FOR: Duration = Duration::from_millis(500);
-/// Why a source is forgotten later: the instance is locked for backup (MySQL), and its applier cannot be stopped; a lock is waited
-/// for; the account lacks the privilege (RELOAD).
+/// Errors after which removing a channel is postponed: the instance is locked for backup, so the applier
+/// cannot be stopped (MySQL); a lock wait timed out; the account lacks the RELOAD privilege.
 const FORGET_LATER: [u16; 3] = [3857, 1205, 1227];
-/// Kept back from the deadline for the last answer, so that the end is known and the session kept.
+/// Time reserved before the deadline for the last response, so that the result is known and the session
+/// survives.
 const RESERVE: Duration = Duration::from_millis(50);
 
-/// Waits until everything received is applied and contains `until`, and for a moment until nothing would hold writes off: done
-/// all the same, the report tells what does. *Unknown* when the time is over: the applier goes on. *Refused* when it cannot.
+/// Waits until the relay log is applied and the executed set contains `until`, then briefly for any lock that
+/// blocks writes. A remaining lock is reported but does not fail the step.
+///
+/// The result is *unknown* on timeout, with the applier still running, and *refused* if the applier cannot
+/// continue.
 pub(super) async fn drain(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
     let mut end = apply_all(run, name, until).await?;
-    let patience = Instant::now() + HELD_OFF_FOR;
-    while run.is_held_off() && Instant::now() < patience && run.left() > RESERVE {
+    let grace_end = Instant::now() + HELD_OFF_FOR;
+    while run.is_held_off() && Instant::now() < grace_end && run.left() > RESERVE {
         tokio::time::sleep(LOOK_AFTER).await;
         end = done(run.facts().await?);
     }
@@ -45,7 +49,7 @@ pub(super) async fn drain(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Res
 }
 
 async fn apply_all(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
-    let words = run.words()?;
+    let syntax = run.words()?;
     let mut facts = run.facts().await?;
     let mut started = false;
     loop {
@@ -53,7 +57,7 @@ async fn apply_all(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<Ste
             return match facts.executed.contains(until) {
                 true => Ok(done(facts)),
                 false => Err(run.refuse(format!(
-                    "there is no such channel, and {} is missing",
+                    "the replication channel does not exist, and {} is missing",
                     until.subtract(&facts.executed)
                 ))),
             };
@@ -64,48 +68,50 @@ async fn apply_all(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<Ste
         if !channel.applier_running {
             cannot_apply(run, &facts, channel, started)?;
             started = true;
-            facts = run.change_all(&[words.verb("START", "SQL_THREAD", name)]).await?;
+            facts = run.change_all(&[syntax.verb("START", "SQL_THREAD", name)]).await?;
             continue;
         }
-        let Some(slice) = slice(run) else {
+        let Some(wait_time) = wait_time(run) else {
             return Err(run.unknown(format!("still applying: {}", missing(&facts, channel, until))));
         };
         release_if_waiting(run, &facts).await?;
         let mut goal = until.clone();
         goal.merge(&channel.received);
         if facts.executed.contains(&goal.position()) {
-            // There by its names, and the relay log not at its end yet: the server would answer at once, over and over.
+            // The GTIDs are executed but the relay log is not at its end, so the wait would return at once
+            // and spin.
             tokio::time::sleep(LOOK_AFTER).await;
         }
-        facts = run.look(&[wait_for(&goal, slice)]).await?;
+        facts = run.look(&[wait_for(&goal, wait_time)]).await?;
     }
 }
 
-/// Starts a stopped applier and waits until it has applied `received`, what had come until then. One that stops again is found
-/// out while the receiver still runs: with both stopped, MariaDB would delete what is left at the next start.
+/// Starts a stopped applier and waits until it has applied `received`. This detects an applier that fails
+/// again while the receiver is still running. With both threads stopped, MariaDB would delete the remaining
+/// relay log at the next start.
 pub(super) async fn start_applier(
     run: &mut Run<'_>,
     name: &str,
     received: &GtidSet,
 ) -> Result<ServerFacts, StepEnd> {
-    let words = run.words()?;
-    let mut facts = run.change_all(&[words.verb("START", "SQL_THREAD", name)]).await?;
+    let syntax = run.words()?;
+    let mut facts = run.change_all(&[syntax.verb("START", "SQL_THREAD", name)]).await?;
     loop {
         let Some(channel) = channel(&facts, name) else {
-            return Err(run.unknown("the channel is gone".to_owned()));
+            return Err(run.unknown("the replication channel no longer exists".to_owned()));
         };
         if !channel.applier_running {
             let why = channel.applier_error.as_ref().map(|(code, text)| format!(": {text} ({code})"));
-            return Err(run.refuse(format!("the applier stopped again{}", why.unwrap_or_default())));
+            return Err(run.refuse(format!("the SQL thread stopped again{}", why.unwrap_or_default())));
         }
         if facts.executed.contains(received) {
             return Ok(facts);
         }
-        let Some(slice) = slice(run) else {
+        let Some(wait_time) = wait_time(run) else {
             return Err(run.unknown(format!("still applying: {}", missing(&facts, channel, received))));
         };
         release_if_waiting(run, &facts).await?;
-        facts = run.look(&[wait_for(received, slice)]).await?;
+        facts = run.look(&[wait_for(received, wait_time)]).await?;
     }
 }
 
@@ -117,22 +123,23 @@ pub(super) async fn release_if_waiting(run: &mut Run<'_>, facts: &ServerFacts) -
     }
 }
 
-/// How long the next wait on the server may be, where there is time for one.
+/// Returns the duration of the next wait on the server, or `None` if the deadline is too close.
 fn slice(run: &Run<'_>) -> Option<Duration> {
     run.left().checked_sub(RESERVE).map(|left| left.min(SLICE)).filter(|slice| !slice.is_zero())
 }
 
-/// Whether starting the applier is hopeless or harmful.
+/// Refuses the step if starting the applier would be useless or would lose relay log.
 fn cannot_apply(run: &Run<'_>, facts: &ServerFacts, channel: &Channel, started: bool) -> Result<(), StepEnd> {
     if start_would_lose(run.flavor(), facts, channel) {
         return Err(run.refuse(
-            "both threads are stopped while relay log is not applied: MariaDB would delete it at the start",
+            "both replication threads are stopped with unapplied relay log, which MariaDB would \
+             delete when they start",
         ));
     }
     match &channel.applier_error {
-        // It was started by this step and stopped again.
+        // This step started the applier, and it has stopped again.
         Some((code, text)) if started => {
-            Err(StepEnd::Refused { why: format!("the applier stopped: {text} ({code})") })
+            Err(StepEnd::Refused { why: format!("the SQL thread stopped: {text} ({code})") })
         }
         _ => Ok(()),
     }
@@ -143,52 +150,55 @@ fn missing(facts: &ServerFacts, channel: &Channel, until: &GtidSet) -> String {
     goal.merge(&channel.received);
     let rest = goal.subtract(&facts.executed);
     match rest.is_empty() {
-        true => "relay log not at its end".to_owned(),
+        true => "the end of the relay log has not been reached".to_owned(),
         false => format!("{} transactions missing ({rest})", facts.executed.lacks(&goal)),
     }
 }
 
-/// A wait on the server's side that ends by itself. Seconds may have a fraction in both functions.
-pub(super) fn wait_for(goal: &GtidSet, slice: Duration) -> String {
-    let seconds = slice.as_secs_f64();
+/// Returns a statement that waits on the server for `goal`, at most for `timeout`. Both SQL functions accept
+/// fractional seconds.
+pub(super) fn wait_for(goal: &GtidSet, timeout: Duration) -> String {
+    let seconds = timeout.as_secs_f64();
     match goal {
         GtidSet::MySql(set) => {
             format!("SELECT WAIT_FOR_EXECUTED_GTID_SET({},{seconds:.3})", literal(&set.to_string()))
         }
-        // It takes one position a domain, and waits for what the applier has reached there.
+        // The function takes one position per domain and compares it with the applier's position.
         GtidSet::MariaDb(set) => {
             format!("SELECT MASTER_GTID_WAIT({},{seconds:.3})", literal(&set.position().to_string()))
         }
     }
 }
 
-/// Stops both threads and forgets the source, after all that was received is proven applied. Nothing is stopped
-/// before that proof, and the receiver before the second one: what it receives in between would be lost.
+/// Stops both threads and removes the channel. It verifies that the relay log is applied before stopping
+/// anything, and again after stopping the receiver, because transactions that arrived in between would
+/// otherwise be lost.
 ///
-/// Done, too, where only the forgetting is held off (a backup's lock on MySQL, a missing grant): nothing is received any more,
-/// and the server may be opened. The channel is in the report's facts then.
+/// The step also succeeds if only the removal is blocked, by a backup's lock on MySQL or by a missing grant.
+/// The server receives nothing more and may be made writable. The reported facts then still include the
+/// channel.
 pub(super) async fn detach(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
-    let words = run.words()?;
+    let syntax = run.words()?;
     let mut facts = run.facts().await?;
     prove_applied(run, &facts, name, until)?;
     if channel(&facts, name).is_some_and(|channel| channel.receiver != Receiver::Stopped) {
-        facts = run.change_all(&[words.verb("STOP", "IO_THREAD", name)]).await?;
+        facts = run.change_all(&[syntax.verb("STOP", "IO_THREAD", name)]).await?;
         prove_applied(run, &facts, name, until)?;
     }
     if channel(&facts, name).is_none() {
         if planted(Mistake::StepRerunNotIdempotent) {
-            return Err(run.refuse("there is no such channel"));
+            return Err(run.refuse("the replication channel does not exist"));
         }
-        run.note("there is no such channel");
+        run.note("the replication channel does not exist");
         return Ok(done(facts));
     }
-    match run.change(&[words.verb("STOP", "", name), words.reset_all(name)]).await {
+    match run.change(&[syntax.verb("STOP", "", name), syntax.reset_all(name)]).await {
         Ok(after) if channel(&after, name).is_none() => Ok(done(after)),
-        Ok(_) => Err(run.unknown("the channel is still there".to_owned())),
+        Ok(_) => Err(run.unknown("the replication channel still exists after it was reset".to_owned())),
         Err(Stopped::At(_, error)) if error.code().is_some_and(|code| FORGET_LATER.contains(&code)) => {
             let facts = run.facts().await?;
             prove_applied(run, &facts, name, until)?;
-            run.note(format!("nothing is received any more; its source is not forgotten yet: {error}"));
+            run.note(format!("the IO thread is stopped, but the channel could not be removed yet: {error}"));
             Ok(done(facts))
         }
         Err(stopped) => Err(run.ended(stopped)),
@@ -197,11 +207,12 @@ pub(super) async fn detach(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Re
 
 fn prove_applied(run: &Run<'_>, facts: &ServerFacts, name: &str, until: &GtidSet) -> Result<(), StepEnd> {
     if !facts.executed.contains(until) {
-        return Err(run.refuse(format!("not applied yet: {}", until.subtract(&facts.executed))));
+        return Err(run
+            .refuse(format!("these transactions are not applied yet: {}", until.subtract(&facts.executed))));
     }
     match channel(facts, name) {
         Some(found) if !is_applied(facts, found) => {
-            Err(run.refuse(format!("relay log is not applied: {}", missing(facts, found, until))))
+            Err(run.refuse(format!("the relay log is not fully applied: {}", missing(facts, found, until))))
         }
         _ => Ok(()),
     }

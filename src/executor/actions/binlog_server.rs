@@ -1,4 +1,5 @@
-//! What a binlog server can be told: to stop, to start, to follow another source, to purge. One statement a round trip (MaxScale 21.06).
+//! The actions that a binlog server supports: stop, start, change source and purge. It accepts only one
+//! statement per round trip (MaxScale 21.06).
 
 use std::time::Duration;
 
@@ -15,20 +16,24 @@ use crate::{
     session::literal,
 };
 
-/// Between two looks at a receiver that is connecting.
+/// Polling interval for a receiver that is connecting.
 const LOOK_AFTER: Duration = Duration::from_millis(10);
-/// Ends with the next event or heartbeat of the source: up to a second, and `net_timeout` where that is silent.
+/// Returns when the source sends its next event or heartbeat: within a second, or after `net_timeout` if the
+/// source is unresponsive.
 const STOP: &str = "STOP SLAVE";
 const START: &str = "START SLAVE";
 
 pub(super) async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEnd, StepEnd> {
-    // A session does not change its server: one look guards all that follows.
+    // A session stays connected to the same server, so one identity check covers the whole step.
     let (facts, target) = (run.read().await?, run.target());
     if !target.identity.matches(&facts.identity) {
-        return Err(run.refuse(format!("{} is {}, not {}", target.address, facts.identity, target.identity)));
+        return Err(run.refuse(format!(
+            "the server at {} has the identity {}, but {} was expected",
+            target.address, facts.identity, target.identity
+        )));
     }
     let facts = match action {
-        // It lists no sessions; what lands late there changes no data.
+        // A binlog server cannot list sessions, and a late statement cannot change data there.
         Action::ReadFacts | Action::KillPredecessors => facts,
         Action::StopReceiver { .. } | Action::Tend(Chore::Replicate { on: false, .. }) => {
             tell(run, &[STOP]).await?
@@ -45,7 +50,7 @@ pub(super) async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEn
             let facts = point(run, facts, options).await?;
             if *wait { wait_connected(run, facts).await? } else { facts }
         }
-        _ => return Err(run.refuse("it is a binlog server, which cannot do that")),
+        _ => return Err(run.refuse("a binlog server does not support this action")),
     };
     Ok(done(facts))
 }
@@ -58,19 +63,23 @@ async fn tell(run: &mut Run<'_>, statements: &[&str]) -> Result<ServerFacts, Ste
     run.read().await
 }
 
-/// It keeps its account: its literals have no escapes, and it writes a password to its disk in clear text.
+/// Changes the source but keeps the replication account, because a binlog server has no escapes in literals
+/// and stores passwords in clear text.
 async fn point(
     run: &mut Run<'_>,
     facts: ServerFacts,
     options: &SourceOptions,
 ) -> Result<ServerFacts, StepEnd> {
     let Some(before) = facts.channels.first() else {
-        return Err(run.refuse("it replicates from nobody: give it a source and an account by hand, once"));
+        return Err(run.refuse(
+            "the binlog server has no source. Configure a source and a replication account on it \
+             manually, once",
+        ));
     };
     let lacks_tls =
         run.options.channels.wish_for(&run.target().server) == ReplicationTls::Required && !before.tls;
     if before.source == options.source && before.receiver == Receiver::Running && !lacks_tls {
-        run.note("it follows that source already");
+        run.note("it already replicates from that source");
         return Ok(facts);
     }
     let (host, port) = (literal(&options.source.host), options.source.port);
@@ -80,19 +89,21 @@ async fn point(
     tell(run, &[STOP, &change, START]).await
 }
 
-/// It calls itself stopped until the first event comes, and tries again for ever, whatever its source answers.
+/// Waits until the receiver is connected. A binlog server reports it as stopped until the first event
+/// arrives, and retries forever whatever error the source returns.
 async fn wait_connected(run: &mut Run<'_>, mut facts: ServerFacts) -> Result<ServerFacts, StepEnd> {
     loop {
         let Some(channel) = facts.channels.first() else {
-            return Err(run.refuse("it replicates from nobody"));
+            return Err(run.refuse("the binlog server has no source"));
         };
         if channel.receiver == Receiver::Running {
             return Ok(facts);
         }
         let error = channel.receiver_error.as_ref();
         if error.is_some_and(|(code, _)| SOURCE_REFUSES.contains(code)) || run.left() <= LOOK_AFTER * 2 {
-            let why = error.map_or("it is connecting".to_owned(), |(code, text)| format!("{text} ({code})"));
-            return Err(run.unknown(format!("started, but it does not receive: {why}")));
+            let why =
+                error.map_or("it is still connecting".to_owned(), |(code, text)| format!("{text} ({code})"));
+            return Err(run.unknown(format!("replication was started, but nothing is being received: {why}")));
         }
         tokio::time::sleep(LOOK_AFTER).await;
         facts = run.read().await?;

@@ -1,5 +1,5 @@
-//! Moves by file and position: where a server stands in its source's binlogs and in its own at one moment, and going on up to such a
-//! place.
+//! Steps for moves by binlog file and position: reading a replica's coordinates, and applying up to given
+//! coordinates.
 
 use std::time::Duration;
 
@@ -14,75 +14,85 @@ use crate::{
     session::{Profile, ResultSet, Row, literal},
 };
 
-/// Between two looks at one that goes on.
+/// Polling interval for a replica that is applying.
 const LOOK_AFTER: Duration = Duration::from_millis(20);
 
-/// Stops the applier, reads both places, and starts it: in one round trip, so that the server goes on whatever becomes of this node.
-/// Parallel workers close their gaps before a stop returns, unless one of them failed: only a stop without an error counts.
+/// Reads the applier's coordinates in the source's binlogs and in the server's own. The applier is stopped,
+/// read and restarted in one round trip, so that it resumes even if this node dies.
+///
+/// Parallel workers close their gaps before a stop returns, unless one of them failed. So the coordinates are
+/// valid only after a stop without an error.
 pub(super) async fn stand(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let (profile, words) = (run.profile()?, run.words()?);
+    let (profile, syntax) = (run.profile()?, run.words()?);
     let facts = sessions::alone(run).await?;
     if !channel(&facts, name).is_some_and(|found| found.applier_running) {
-        return Err(run.refuse("its applier does not run: where it stands would say nothing"));
+        return Err(run.refuse("its SQL thread is not running, so its coordinates would be unreliable"));
     }
-    let start = words.verb("START", "SQL_THREAD", name);
-    let questions = [profile.channels(), profile.binlog_status(), start.as_str()];
-    let asked = run.change_and_ask_all(&[words.verb("STOP", "SQL_THREAD", name)], &questions).await;
-    let (facts, answers) = asked.map_err(|stopped| run.ended(stopped))?;
-    let Some(stand) = read(&answers, name) else {
+    let start = syntax.verb("START", "SQL_THREAD", name);
+    let queries = [profile.channels(), profile.binlog_status(), start.as_str()];
+    let response = run.change_and_ask_all(&[syntax.verb("STOP", "SQL_THREAD", name)], &queries).await;
+    let (facts, results) = response.map_err(|stopped| run.ended(stopped))?;
+    let Some(pair) = read(&results, name) else {
         run.change_all(&[start]).await?;
-        return Err(run.unknown("it does not say where it stands".to_owned()));
+        return Err(run.unknown("the server did not report its binlog coordinates".to_owned()));
     };
     let mut end = done(facts);
     if let StepEnd::Done(report) = &mut end {
-        report.stand = Some(stand);
+        report.stand = Some(pair);
     }
     Ok(end)
 }
 
-fn read(answers: &[ResultSet], name: &str) -> Option<Stand> {
-    let [channels, own, ..] = answers else { return None };
-    let named = |row: &Row<'_>| {
-        let called = row.get("channel_name").or_else(|| row.get("connection_name")).unwrap_or_default();
-        called.eq_ignore_ascii_case(name)
+fn read(results: &[ResultSet], name: &str) -> Option<Stand> {
+    let [channels, own, ..] = results else { return None };
+    let is_this_channel = |row: &Row<'_>| {
+        let channel_name = row.get("channel_name").or_else(|| row.get("connection_name")).unwrap_or_default();
+        channel_name.eq_ignore_ascii_case(name)
     };
-    let (of_source, own) = (channels.rows().find(named)?, own.first()?);
-    let is_at_rest = of_source.get("replica_sql_running") == Some("No")
-        && of_source.number("last_sql_errno") == Some(0_u32);
-    is_at_rest.then_some(Stand {
-        applied: (
-            of_source.filled("relay_source_log_file")?.to_owned(),
-            of_source.number("exec_source_log_pos")?,
-        ),
+    let (status, own) = (channels.rows().find(is_this_channel)?, own.first()?);
+    let stopped_cleanly =
+        status.get("replica_sql_running") == Some("No") && status.number("last_sql_errno") == Some(0_u32);
+    stopped_cleanly.then_some(Stand {
+        applied: (status.filled("relay_source_log_file")?.to_owned(), status.number("exec_source_log_pos")?),
         written: (own.filled("file")?.to_owned(), own.number("position")?),
     })
 }
 
-/// Lets a stopped replica apply what stands before this place of its source's binlogs, and nothing behind it.
-pub(super) async fn go_on(run: &mut Run<'_>, name: &str, place: (&str, u64)) -> Result<StepEnd, StepEnd> {
-    let (profile, words) = (run.profile()?, run.words()?);
+/// Lets a stopped replica apply everything before the given coordinates in its source's binlogs, and nothing
+/// after them.
+pub(super) async fn go_on(
+    run: &mut Run<'_>,
+    name: &str,
+    coordinates: (&str, u64),
+) -> Result<StepEnd, StepEnd> {
+    let (profile, syntax) = (run.profile()?, run.words()?);
     let mut facts = sessions::alone(run).await?;
-    if !stands_at(&facts, name, place) {
-        facts = run.change_all(&[until(&profile, &words, name, place)]).await?;
+    if !stands_at(&facts, name, coordinates) {
+        facts = run.change_all(&[until(&profile, &syntax, name, coordinates)]).await?;
     }
-    while !stands_at(&facts, name, place) {
-        let Some(found) = channel(&facts, name) else { return Err(run.refuse("there is no such channel")) };
+    while !stands_at(&facts, name, coordinates) {
+        let Some(found) = channel(&facts, name) else {
+            return Err(run.refuse("the replication channel does not exist"));
+        };
         if let Some((code, text)) = &found.applier_error {
-            return Err(run.unknown(format!("it stopped on the way: {text} ({code})")));
+            return Err(
+                run.unknown(format!("the SQL thread stopped before the target position: {text} ({code})"))
+            );
         }
         if !found.applier_running || run.left() <= LOOK_AFTER * 3 {
             let (file, position) = &found.executed_position;
-            return Err(
-                run.unknown(format!("it stands at {file}:{position}, not at {}:{}", place.0, place.1))
-            );
+            return Err(run.unknown(format!(
+                "it has applied up to {file}:{position} instead of {}:{}",
+                coordinates.0, coordinates.1
+            )));
         }
         tokio::time::sleep(LOOK_AFTER).await;
         facts = run.facts().await?;
     }
-    facts = run.change_all(&[words.verb("STOP", "", name)]).await?;
-    match stands_at(&facts, name, place) {
+    facts = run.change_all(&[syntax.verb("STOP", "", name)]).await?;
+    match stands_at(&facts, name, coordinates) {
         true => Ok(done(facts)),
-        false => Err(run.unknown("it went on beyond that place".to_owned())),
+        false => Err(run.unknown("it applied past the target position".to_owned())),
     }
 }
 
@@ -92,13 +102,13 @@ fn stands_at(facts: &ServerFacts, name: &str, (file, position): (&str, u64)) -> 
     })
 }
 
-fn until(profile: &Profile, words: &Words, name: &str, (file, position): (&str, u64)) -> String {
-    let new = profile.flavor == Flavor::MySql && profile.version.at_least((8, 0, 23));
-    let noun = if new { "SOURCE" } else { "MASTER" };
-    let place = format!("UNTIL {noun}_LOG_FILE={}, {noun}_LOG_POS={position}", literal(file));
+fn until(profile: &Profile, syntax: &Words, name: &str, (file, position): (&str, u64)) -> String {
+    let has_new_keywords = profile.flavor == Flavor::MySql && profile.version.at_least((8, 0, 23));
+    let prefix = if has_new_keywords { "SOURCE" } else { "MASTER" };
+    let clause = format!("UNTIL {prefix}_LOG_FILE={}, {prefix}_LOG_POS={position}", literal(file));
     match profile.flavor {
-        // Before the channel's name.
-        Flavor::MySql => words.verb("START", &place, name),
-        Flavor::MariaDb => format!("{} {place}", words.verb("START", "", name)),
+        // On MySQL the clause goes before `FOR CHANNEL`.
+        Flavor::MySql => syntax.verb("START", &clause, name),
+        Flavor::MariaDb => format!("{} {clause}", syntax.verb("START", "", name)),
     }
 }

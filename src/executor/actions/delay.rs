@@ -30,7 +30,8 @@ use crate::{
 /// How long one step waits on the server for the applier.
 const WAIT: Duration = Duration::from_millis(500);
 
-/// Makes the applier work without delay, and waits a moment for it to reach `until`. The caller reads in the facts how far it is.
+/// Runs the applier without its delay and waits briefly for it to reach `until`. The reported facts show its
+/// progress.
 pub(super) async fn apply_relay_log(
     run: &mut Run<'_>,
     name: &str,
@@ -40,13 +41,15 @@ pub(super) async fn apply_relay_log(
     if facts.executed.contains(until) {
         return Ok(done(facts));
     }
-    let Some(found) = channel(&facts, name) else { return Err(run.refuse("there is no such channel")) };
+    let Some(found) = channel(&facts, name) else {
+        return Err(run.refuse("the replication channel does not exist"));
+    };
     if let Some((code, text)) = found.applier_error.as_ref().filter(|_| !found.applier_running) {
-        return Err(run.refuse(format!("the applier stopped: {text} ({code})")));
+        return Err(run.refuse(format!("the SQL thread stopped: {text} ({code})")));
     }
     release_if_waiting(run, &facts).await?;
-    let words = run.words()?;
-    let start = words.verb("START", "SQL_THREAD", name);
+    let syntax = run.words()?;
+    let start = syntax.verb("START", "SQL_THREAD", name);
     if found.delay_s > 0 || start_would_lose(run.flavor(), &facts, found) {
         if run.flavor() == Flavor::MariaDb {
             check_one_relay_log_position(run, &facts).await?;
@@ -54,7 +57,7 @@ pub(super) async fn apply_relay_log(
         let change = stop_and_keep_relay_log(run, name, 0).await?;
         run.change_all(&[change, start]).await?;
         if found.delay_s > 0 {
-            run.note(format!("suspended its delay of {} s", found.delay_s));
+            run.note(format!("suspended its replication delay of {} s", found.delay_s));
         }
     } else if !found.applier_running {
         run.change_all(&[start]).await?;
@@ -70,7 +73,7 @@ pub(super) async fn apply_relay_log(
 pub(super) async fn restore(run: &mut Run<'_>, name: &str, seconds: u64) -> Result<StepEnd, StepEnd> {
     let mut facts = sessions::alone(run).await?;
     let Some(found) = channel(&facts, name).cloned() else {
-        return Err(run.refuse("there is no such channel"));
+        return Err(run.refuse("the replication channel does not exist"));
     };
     if found.delay_s == seconds && found.by_gtid {
         return Ok(done(facts));
@@ -78,22 +81,22 @@ pub(super) async fn restore(run: &mut Run<'_>, name: &str, seconds: u64) -> Resu
     if found.applier_running && found.delay_s == 0 && !facts.executed.contains(&found.received) {
         facts = run.look(&[wait_for(&found.received, run.left() / 2)]).await?;
     }
-    let words = run.words()?;
+    let syntax = run.words()?;
     let mut statements = Vec::new();
-    // A receiver that is connected has a source that can send the relay log again.
+    // If the receiver is connected, the source can send the relay log again.
     if facts.executed.contains(&found.received) || found.receiver == Receiver::Running {
         let change = format!("{}, {}", delay_option(run, seconds)?, gtid_option(run, true)?);
-        statements.extend([words.verb("STOP", "", name), change_statement(run, name, &change)?]);
+        statements.extend([syntax.verb("STOP", "", name), change_statement(run, name, &change)?]);
     } else {
         statements.push(stop_and_keep_relay_log(run, name, seconds).await?);
         run.note(
             "it replicates by binlog coordinates, because going back to GTID would delete its relay log",
         );
     }
-    statements.extend((found.receiver != Receiver::Stopped).then(|| words.verb("START", "IO_THREAD", name)));
-    statements.push(words.verb("START", "SQL_THREAD", name));
+    statements.extend((found.receiver != Receiver::Stopped).then(|| syntax.verb("START", "IO_THREAD", name)));
+    statements.push(syntax.verb("START", "SQL_THREAD", name));
     let facts = run.change_all(&statements).await?;
-    run.note(format!("its delay is {seconds} s again"));
+    run.note(format!("restored its replication delay of {seconds} s"));
     Ok(done(facts))
 }
 
@@ -119,8 +122,8 @@ fn gtid_option(run: &Run<'_>, on: bool) -> Result<String, StepEnd> {
 
 /// Stops both threads, and returns the statement that sets the delay without deleting the relay log.
 async fn stop_and_keep_relay_log(run: &mut Run<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
-    let words = run.words()?;
-    let stopped = run.change_and_ask(&[words.verb("STOP", "", name)], &words.status(name)).await;
+    let syntax = run.words()?;
+    let stopped = run.change_and_ask(&[syntax.verb("STOP", "", name)], &syntax.status(name)).await;
     let (_, status) = stopped.map_err(|stopped| run.ended(stopped))?;
     let position = status
         .first()

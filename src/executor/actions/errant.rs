@@ -11,8 +11,8 @@ use crate::{
     session::literal,
 };
 
-/// Skips those of the `errant` transactions that `from` has purged and this server lacks. On MySQL the caller knows that all are
-/// purged. A MariaDB channel is left stopped for the step that points it.
+/// Skips the `errant` transactions that `from` has purged and this server lacks. On MySQL the caller
+/// guarantees that all of them are purged. A MariaDB channel is left stopped for the following `Point` step.
 pub(super) async fn skip_purged(
     run: &mut Run<'_>,
     name: &str,
@@ -44,12 +44,13 @@ pub(super) async fn skip_purged(
     if is_replica {
         statements.push(run.words()?.verb("STOP", "", name));
     }
-    // A delayed applier may have moved on since the position was read. The guard then raises an error.
+    // A delayed applier may have advanced since the position was read. The guard statement then raises an
+    // overflow error.
     let unchanged = format!("{} = @@GLOBAL.gtid_slave_pos", literal(&position.to_string()));
     statements.extend(is_replica.then(|| format!("SELECT ~0 + IF({unchanged},0,1)")));
     statements.push(format!("SET GLOBAL gtid_slave_pos={}", literal(&after.to_string())));
     let facts = run.change_all(&statements).await?;
-    run.note(format!("moved its position from {position} to {after}"));
+    run.note(format!("advanced gtid_slave_pos from {position} to {after}"));
     Ok(done(facts))
 }
 

@@ -1,9 +1,11 @@
-//! Scheduled events at a change of roles. They come to a replica by replication, which leaves them disabled there. Enabled on the new
-//! primary, the same statement reaches every replica, the old primary among them, and disables them there.
+//! Handles scheduled events when the primary changes. An event that arrives by replication is disabled on the
+//! replica. When it is enabled on the new primary, that statement replicates and disables it on every
+//! replica, including the old primary.
 //!
-//! MariaDB's `read_only` binds no event whose definer has READ ONLY ADMIN: it goes on writing behind a fence. So a fence puts what
-//! runs to the same sleep, in no binlog. The server then stands as its origin: by that it is known, and woken where the same
-//! server takes writes again. MySQL's `super_read_only` binds every event.
+//! On MariaDB, `read_only` does not stop an event whose definer has READ ONLY ADMIN, so such an event keeps
+//! writing through a fence. A fence therefore sets running events to `SLAVESIDE_DISABLED`, without writing to
+//! the binlog. That records this server as their originator, which is how they are found and enabled again if
+//! it becomes writable. MySQL's `super_read_only` stops every event.
 
 use std::time::Duration;
 
@@ -20,22 +22,23 @@ use crate::{
     },
 };
 
-/// Those that run.
+/// Lists the events that are enabled, if the scheduler is on.
 const RUNNING: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
     CHARACTER_SET_CLIENT AS character_set, COLLATION_CONNECTION AS collation_name \
     FROM information_schema.EVENTS WHERE STATUS='ENABLED' AND @@event_scheduler='ON'";
-/// Those that a fence has put to sleep on this very server (MariaDB).
+/// Lists the events that a fence disabled on this server (MariaDB).
 pub(super) const STOPPED_HERE: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
     CHARACTER_SET_CLIENT AS character_set, COLLATION_CONNECTION AS collation_name \
     FROM information_schema.EVENTS WHERE STATUS='SLAVESIDE_DISABLED' AND ORIGINATOR=@@server_id";
 /// Restores the character set with which every session starts.
 const OWN_CHARACTER_SET: &str =
     "SET SESSION character_set_client=utf8mb4, collation_connection=utf8mb4_general_ci";
-/// How many have run on a MariaDB server since its start, whoever may see them; none where the scheduler is off.
+/// Counts the events executed since a MariaDB server started, including those that this account cannot see.
+/// Returns no row if the scheduler is off.
 const HAVE_RUN: &str = "SELECT VARIABLE_VALUE AS n FROM information_schema.GLOBAL_STATUS \
     WHERE VARIABLE_NAME='EXECUTED_EVENTS' AND @@event_scheduler='ON'";
 
-/// What the account needs for all of this.
+/// Returns the privileges that Quorate's account needs to manage events.
 fn grants(flavor: Flavor) -> &'static str {
     match flavor {
         Flavor::MySql => {
@@ -49,7 +52,7 @@ fn names<'a>(events: impl IntoIterator<Item = &'a ScheduledEvent>) -> String {
     events.into_iter().map(ScheduledEvent::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Whether Quorate's account sees every event, as far as is known.
+/// Returns whether Quorate's account can see every event, or `None` if its grants are unknown.
 fn sees_all(run: &Run<'_>) -> Option<bool> {
     let access = run.options.channels.known.of(&run.target().address)?;
     access.grants.as_ref().map(|grants| grants.has("EVENT"))
@@ -65,11 +68,11 @@ async fn each(
     statement: impl Fn(&ScheduledEvent) -> String,
 ) -> Result<Vec<(ScheduledEvent, String)>, StepEnd> {
     // Statements are sent as UTF-8. In another character set the server would misread a name that is not ASCII.
-    let (events, unspellable): (Vec<_>, Vec<_>) = events
+    let (events, unencodable): (Vec<_>, Vec<_>) = events
         .iter()
         .partition(|event| event.character_set.starts_with("utf8") || statement(event).is_ascii());
-    let why = |event: &ScheduledEvent| format!("its name cannot be sent in {}", event.character_set);
-    let mut refused: Vec<_> = unspellable.into_iter().map(|event| (event.clone(), why(event))).collect();
+    let why = |event: &ScheduledEvent| format!("its name cannot be encoded in {}", event.character_set);
+    let mut refused: Vec<_> = unencodable.into_iter().map(|event| (event.clone(), why(event))).collect();
     let mut from = 0;
     while from < events.len() {
         let pairs = events[from..].iter().flat_map(|event| [character_set_of(event), statement(event)]);
@@ -98,13 +101,14 @@ fn by_hand(event: &ScheduledEvent, to: &str) -> String {
     format!("{}; {}", character_set_of(event), alter(event, to))
 }
 
-/// Those that were not refused, by name.
+/// Returns the names of the events that were not refused, or `None` if there are none.
 fn done_of(events: &[ScheduledEvent], refused: &[(ScheduledEvent, String)]) -> Option<String> {
     let done = events.iter().filter(|event| !refused.iter().any(|(other, _)| other == *event));
     Some(names(done)).filter(|names| !names.is_empty())
 }
 
-/// Without its definer named it would run with our rights from now on.
+/// Returns the `ALTER EVENT` statement. It names the definer, or the event would run with Quorate's
+/// privileges from then on.
 fn alter(event: &ScheduledEvent, to: &str) -> String {
     let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
     let (user, host) = event.definer.rsplit_once('@').unwrap_or((&event.definer, "%"));
@@ -112,69 +116,73 @@ fn alter(event: &ScheduledEvent, to: &str) -> String {
     format!("ALTER DEFINER={user}@{host} EVENT {}.{} {to}", quoted(&event.database), quoted(&event.name))
 }
 
-/// Does that to them on this server alone (MariaDB), or, where that is not allowed and `may_log`, in its binlog: those that were
-/// refused. Replicas know each as one that is not theirs to run, either way.
+/// Changes the events' status without writing to the binlog (MariaDB), and returns those that were refused.
+/// If `may_log` is set, refused events are retried with binary logging. Replicas keep the events disabled
+/// either way.
 async fn alter_here(
     run: &mut Run<'_>,
     events: &[ScheduledEvent],
     to: &str,
     may_log: bool,
 ) -> Result<Vec<(ScheduledEvent, String)>, StepEnd> {
-    let quietly = |event: &ScheduledEvent| format!("SET STATEMENT sql_log_bin=0 FOR {}", alter(event, to));
-    let refused = each(run, events, quietly).await?;
+    let without_binlog =
+        |event: &ScheduledEvent| format!("SET STATEMENT sql_log_bin=0 FOR {}", alter(event, to));
+    let refused = each(run, events, without_binlog).await?;
     if refused.is_empty() || !may_log {
         return Ok(refused);
     }
-    let again: Vec<ScheduledEvent> = refused.into_iter().map(|(event, _)| event).collect();
-    each(run, &again, |event| alter(event, to)).await
+    let to_retry: Vec<ScheduledEvent> = refused.into_iter().map(|(event, _)| event).collect();
+    each(run, &to_retry, |event| alter(event, to)).await
 }
 
-// ---- On a server that is no primary any more (MariaDB).
+// ---- On a former primary (MariaDB).
 
-/// What is asked behind a fence, in the same round trip, for [`stop`].
+/// Returns the queries that follow a fence in the same round trip. Their results go to [`stop`].
 pub(super) fn questions(run: &Run<'_>) -> Vec<&'static str> {
     let unseen = (sees_all(run) == Some(false)).then_some(HAVE_RUN);
     [RUNNING].into_iter().chain(unseen).collect()
 }
 
-/// Stops what runs here, by the answers to [`questions`]; whether anything did. `may_log`: whoever is the primary next will hold what
-/// is written here still.
-pub(super) async fn stop(run: &mut Run<'_>, answers: &[ResultSet], may_log: bool) -> Result<bool, StepEnd> {
-    let events = answers.first().map(listed).unwrap_or_default();
+/// Disables the enabled events, given the results of [`questions`], and returns whether there were any.
+/// `may_log` says that the next primary will still receive what is written to this server's binlog.
+pub(super) async fn stop(run: &mut Run<'_>, results: &[ResultSet], may_log: bool) -> Result<bool, StepEnd> {
+    let events = results.first().map(listed).unwrap_or_default();
     if events.is_empty() {
-        if answers.get(1).is_some_and(have_run) {
+        if results.get(1).is_some_and(have_run) {
             run.note(unseen());
         }
         return Ok(false);
     }
-    let left = alter_here(run, &events, "DISABLE ON SLAVE", may_log).await?;
-    if let Some(stopped) = done_of(&events, &left) {
-        run.note(format!("scheduled events that run here no more: {stopped}"));
+    let refused = alter_here(run, &events, "DISABLE ON SLAVE", may_log).await?;
+    if let Some(stopped) = done_of(&events, &refused) {
+        run.note(format!("disabled scheduled events: {stopped}"));
     }
-    if let Some((_, why)) = left.first() {
+    if let Some((_, why)) = refused.first() {
         run.note(format!(
-            "{} GO ON RUNNING HERE, and write past read_only where their definer has READ ONLY ADMIN ({why}): SET GLOBAL \
-             event_scheduler=OFF, or grant {} to Quorate's account",
-            names(left.iter().map(|(event, _)| event)),
+            "these scheduled events are STILL RUNNING and can write despite read_only if their \
+             definer has READ ONLY ADMIN: {} ({why}). Run SET GLOBAL event_scheduler=OFF, or grant {} \
+             to Quorate's account",
+            names(refused.iter().map(|(event, _)| event)),
             grants(Flavor::MariaDb)
         ));
     }
     Ok(true)
 }
 
-fn have_run(answer: &ResultSet) -> bool {
-    answer.first().and_then(|row| row.number::<u64>("n")).is_some_and(|n| n > 0)
+fn have_run(result: &ResultSet) -> bool {
+    result.first().and_then(|row| row.number::<u64>("n")).is_some_and(|n| n > 0)
 }
 
 fn unseen() -> String {
     format!(
-        "scheduled events run here that Quorate's account may not see: those of a definer with READ ONLY ADMIN write past read_only, \
-         on a former primary too. Grant {} to it, or SET GLOBAL event_scheduler=OFF on whoever is no primary",
+        "the server runs scheduled events that Quorate's account cannot see. If their definer has \
+         READ ONLY ADMIN, they write despite read_only, even on a former primary. Grant {} to the \
+         account, or run SET GLOBAL event_scheduler=OFF on every server but the primary",
         grants(Flavor::MariaDb)
     )
 }
 
-/// What a change of roles would not stop, in a sentence.
+/// Returns a warning if the server runs events that a failover or switchover could not stop.
 pub(super) async fn beyond_reach(run: &mut Run<'_>) -> Result<Option<String>, StepEnd> {
     if run.flavor() == Flavor::MySql || sees_all(run) != Some(false) {
         return Ok(None);
@@ -182,32 +190,33 @@ pub(super) async fn beyond_reach(run: &mut Run<'_>) -> Result<Option<String>, St
     Ok(run.ask(HAVE_RUN).await?.first().is_some_and(have_run).then(unseen))
 }
 
-/// Waits until no event is at work: one that began before goes on writing to its end. The facts behind that.
+/// Waits until no event is executing, because one that has already started keeps writing until it ends.
+/// Returns the facts read afterwards.
 pub(super) async fn see_ended(run: &mut Run<'_>, within: Duration) -> Result<ServerFacts, StepEnd> {
     let until = Instant::now() + within;
     while sessions::clients(run).await?.iter().any(Client::is_event) {
         if Instant::now() >= until || run.left() <= LOOK_AFTER {
-            return Err(
-                run.unknown("a scheduled event is still at work, and may write past read_only".to_owned())
-            );
+            return Err(run
+                .unknown("a scheduled event is still executing and may write despite read_only".to_owned()));
         }
         tokio::time::sleep(LOOK_AFTER).await;
     }
     run.facts().await
 }
 
-/// Wakes what a fence had put to sleep here: the server takes writes again.
+/// Enables the events that a fence had disabled, because the server is writable again.
 pub(super) async fn wake(run: &mut Run<'_>, stopped: &ResultSet) -> Result<(), StepEnd> {
     let events = listed(stopped);
     if events.is_empty() {
         return Ok(());
     }
-    let left = alter_here(run, &events, "ENABLE", true).await?;
-    run.note(match &left[..] {
-        [] => format!("scheduled events that run here again: {}", names(&events)),
+    let refused = alter_here(run, &events, "ENABLE", true).await?;
+    run.note(match &refused[..] {
+        [] => format!("re-enabled scheduled events: {}", names(&events)),
         [(event, why), ..] => format!(
-            "{} of {} scheduled events that were stopped here RUN NOWHERE ({why}): {}",
-            left.len(),
+            "{} of {} scheduled events that the fence disabled now RUN NOWHERE ({why}). To enable \
+             the first, run: {}",
+            refused.len(),
             events.len(),
             by_hand(event, "ENABLE")
         ),
@@ -220,9 +229,9 @@ pub(super) async fn wake(run: &mut Run<'_>, stopped: &ResultSet) -> Result<(), S
 /// Gives each event that arrived by replication the status that it had on the old primary, whose events are `on_old`. Changes nothing
 /// if the status of any of them is not known.
 pub(super) async fn enable(run: &mut Run<'_>, on_old: &[ScheduledEvent]) -> Result<StepEnd, StepEnd> {
-    let answer = run.ask(scheduled_events::EVENTS).await?.pop().unwrap_or_default();
-    let on_new = listed(&answer);
-    let scheduler_runs = answer.first().and_then(|row| row.get("scheduler")) == Some("ON");
+    let result = run.ask(scheduled_events::EVENTS).await?.pop().unwrap_or_default();
+    let on_new = listed(&result);
+    let scheduler_runs = result.first().and_then(|row| row.get("scheduler")) == Some("ON");
     match status_changes(on_old, &on_new, scheduler_runs) {
         Ok(changes) => {
             let enabled = set_status(run, &changes.enable, "ENABLE", "enabled").await?;
@@ -238,8 +247,8 @@ pub(super) async fn enable(run: &mut Run<'_>, on_old: &[ScheduledEvent]) -> Resu
     }
     if on_new.is_empty() && on_old.is_empty() && sees_all(run) == Some(false) {
         run.note(format!(
-            "scheduled events that ran on the old primary, if any did, run nowhere now: grant {} to Quorate's account, which does \
-             not see them",
+            "any scheduled events of the old primary now run nowhere, because Quorate's account \
+             cannot see them. Grant it {}",
             grants(run.flavor())
         ));
     }
@@ -258,11 +267,12 @@ async fn set_status(
         run.note(format!("scheduled events {status}, as on the old primary: {altered}"));
     }
     if !refused.is_empty() {
-        let each = refused.iter().map(|(event, why)| format!("{} ({why})", by_hand(event, to)));
+        let statements = refused.iter().map(|(event, why)| format!("{} ({why})", by_hand(event, to)));
         run.note(format!(
-            "scheduled events that could not be {status} and RUN NOWHERE (Quorate's account needs {}); run here: {}",
+            "some scheduled events could not be {status} and RUN NOWHERE (Quorate's account needs \
+             {}). Run on this server: {}",
             grants(run.flavor()),
-            each.collect::<Vec<_>>().join("; ")
+            statements.collect::<Vec<_>>().join("; ")
         ));
     }
     Ok(refused.len() < events.len())
@@ -271,9 +281,12 @@ async fn set_status(
 /// Starts the event scheduler, which was running on the old primary.
 async fn switch_on(run: &mut Run<'_>) -> Result<(), StepEnd> {
     match run.change(&["SET GLOBAL event_scheduler=ON".to_owned()]).await {
-        Ok(_) => run.note("its event scheduler was off, and is on"),
+        Ok(_) => run.note("started the event scheduler"),
         Err(Stopped::At(_, error)) => {
-            run.note(format!("its event scheduler is OFF: SET GLOBAL event_scheduler=ON ({error})"));
+            run.note(format!(
+                "the event scheduler is OFF and could not be started ({error}). Run SET GLOBAL \
+                 event_scheduler=ON"
+            ));
         }
         Err(stopped) => return Err(run.ended(stopped)),
     }
@@ -285,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_names() {
+    fn identifiers_are_quoted() {
         let event = ScheduledEvent {
             database: "app".into(),
             name: "nightly`; DROP TABLE t".into(),
