@@ -1,6 +1,7 @@
-//! A node's file: who it is, where it listens, where its data lives, its certificates, how it logs in to servers.
-//! Everything else is policy, which is replicated and set through the API. Each wrong value has an error that names
-//! file, line and key; no error, log or dump ever shows a password.
+//! A node's configuration file: its identity, ports, data directory, certificates and database credentials.
+//!
+//! All other settings are policy, which is replicated and set through the API. Each error names the file, the
+//! line and the key. No error, log line or debug output ever shows a password.
 
 mod certificates;
 mod check;
@@ -28,50 +29,53 @@ use crate::{
     wire::pem,
 };
 
-/// The file. Relative paths in it are relative to its folder. deploy/quorate.toml explains each key to people;
-/// docs/configuration.md lists them from here, with what the comments say of the default.
+/// The configuration file. Relative paths in it are relative to its directory. deploy/quorate.toml is a
+/// commented example. The tables in docs/configuration.md are generated from the field comments here,
+/// including the default at the end of each.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// This node's number in the group, from 1; never reused.
+    /// This node's id in the group, starting at 1. Ids are never reused.
     pub node_id: u64,
-    /// Name of the group: 1 to 40 of `a-z`, `0-9`, `-`. Nodes of another group are refused.
+    /// Name of the group: 1 to 40 characters from `a-z`, `0-9` and `-`. Nodes of another group are rejected.
     pub group: String,
-    /// Where this node's state lives: one node, one directory.
+    /// Directory for this node's state. Each node needs its own.
     pub data_dir: PathBuf,
-    /// Timings of the group, the same on all nodes. Default lan.
+    /// Raft timing profile; must be the same on all nodes. Default lan.
     #[serde(default)]
     pub profile: Profile,
-    /// Where this node stands, for display.
+    /// This node's datacenter, for display.
     #[serde(default)]
     pub datacenter: Option<String>,
-    /// Ports.
+    /// Listen addresses.
     pub listen: Listen,
-    /// Certificates of both ports.
+    /// Certificates of the node port and the client port.
     #[serde(default)]
     pub tls: Tls,
-    /// How this node logs in to every server.
+    /// How this node logs in to the database servers.
     pub servers: Servers,
-    /// What replicas are given when Quorate points them at a source.
+    /// The account and TLS settings that Quorate configures when it points a replica at a source.
     pub replication: Replication,
-    /// How many clients there may be at once.
+    /// Limits on concurrent clients.
     #[serde(default)]
     pub limits: Limits,
-    /// Who may do what through the client port and the HTTP port.
+    /// Roles for the client port and the HTTP port.
     #[serde(default)]
     pub rights: Rights,
-    /// Programs that policy may have run when something happens (docs/publishing.md), by name: each its path and its arguments.
-    /// The same on all nodes. Default none.
+    /// Hook programs that policy can refer to by name (docs/publishing.md), each as a list of its path and
+    /// arguments. Must be the same on all nodes. Default none.
     #[serde(default)]
     pub commands: BTreeMap<String, Vec<String>>,
     /// Whether commands inherit the node's working directory and its whole environment, except for `password_env` variables.
     /// Default false.
     #[serde(default)]
     pub commands_inherit: bool,
-    /// Addresses that policy may have told by HTTP (docs/publishing.md), by name. The same on all nodes. Default none.
+    /// Webhooks that policy can refer to by name (docs/publishing.md). Must be the same on all nodes. Default
+    /// none.
     #[serde(default)]
     pub webhooks: BTreeMap<String, Webhook>,
-    /// etcd and Consul, where policy may have the primaries shown (docs/publishing.md), by name. The same on all nodes. Default none.
+    /// etcd and Consul stores in which policy can publish the primaries, by name (docs/publishing.md). Must
+    /// be the same on all nodes. Default none.
     #[serde(default)]
     pub stores: BTreeMap<String, Store>,
     /// The file that this was loaded from, which is read again on SIGHUP.
@@ -79,49 +83,55 @@ pub struct Config {
     pub file: Option<PathBuf>,
 }
 
-/// Who may do what. Without a name in the first four keys everybody may do everything at the client port, and whoever has a name
-/// at the HTTP port.
+/// Roles and authentication. If the four role lists are empty, every client of the client port and every
+/// authenticated user of the HTTP port is an admin.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rights {
-    /// Names that may do everything. A name is the first one in a certificate, a user's, or `local:ACCOUNT` for an account of
-    /// this host that connects over loopback; `*` is everybody. Default none.
+    /// Names that may do everything. A name is the first name in a client certificate, a user name, or
+    /// `local:ACCOUNT` for an account on this host that connects over loopback; `*` matches everybody.
+    /// Default none.
     pub admins: Vec<String>,
-    /// Names that may act on all clusters, and change neither the group, nor its policy, nor which clusters it has. Default none.
+    /// Names that may operate on all clusters, but not change the group's nodes or policy, or add or forget
+    /// clusters. Default none.
     pub operators: Vec<String>,
-    /// Names that may only look. Default none.
+    /// Names that may only read. Default none.
     pub viewers: Vec<String>,
-    /// Names that may act on some clusters, and look at all: `"shop-*" = ["deploy"]`, by alias or id. Default none.
+    /// Names that may operate on some clusters, given by alias or id, and read all: `"shop-*" = ["deploy"]`.
+    /// Default none.
     pub operators_of: BTreeMap<String, Vec<String>>,
-    /// File with a line `NAME:HASH` for each user, hashed by `openssl passwd -6`; read again when it changes. Default none.
+    /// File with one `NAME:HASH` line per user, hashed with `openssl passwd -6`; reloaded when it changes.
+    /// Default none.
     pub users_file: Option<PathBuf>,
-    /// Header in which a proxy says whom it let in, such as `X-Remote-User`. Default none.
+    /// Header in which an authenticating reverse proxy passes the user name, such as `X-Remote-User`. Default
+    /// none.
     pub proxy_header: Option<String>,
-    /// Proxies whose word is taken for it: IP addresses, or names of certificates. Default none.
+    /// Reverse proxies that are trusted to set `proxy_header`, as IP addresses or certificate names. Default
+    /// none.
     pub proxies: Vec<String>,
 }
 
-/// Timings of a group.
+/// Raft timing profile.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
-    /// Round trips below some 10 ms.
+    /// For round trips between nodes below about 10 ms.
     #[default]
     Lan,
-    /// Round trips up to some 100 ms.
+    /// For round trips between nodes up to about 100 ms.
     Wan,
 }
 
-/// How many clients there may be at once.
+/// Limits on concurrent clients.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Connections to the client port, and as many to the HTTP port. One more gets the place of one that has brought no request
-    /// for a second or longer, or is closed at once. At most half of what the system lets the process open (`ulimit -n`), of
-    /// both ports together. Default 1024.
+    /// Maximum number of connections to the client port, and separately to the HTTP port. At the limit, a new
+    /// connection replaces one that has sent no request for at least a second, or is closed at once. Both
+    /// ports together use at most half of the open-file limit (`ulimit -n`). Default 1024.
     pub client_connections: usize,
-    /// Open event streams (some 7 KB each), and waits for the end of a recovery, of all clients together; one more is refused
-    /// with `OVERLOADED`. Default 16384.
+    /// Maximum number of open event streams (about 7 KB each) and waits for a recovery to finish, across all
+    /// clients; further ones are refused with `OVERLOADED`. Default 16384.
     pub client_streams: usize,
 }
 
@@ -131,7 +141,7 @@ impl Default for Limits {
     }
 }
 
-/// Ports.
+/// Listen addresses.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listen {
@@ -139,25 +149,27 @@ pub struct Listen {
     pub node: Address,
     /// HOST:PORT for gRPC clients and the command line.
     pub client: Address,
-    /// What other nodes dial; needed when `node` is 0.0.0.0 or [::]. Names are resolved anew on each dial. Default `node`.
+    /// Address to which other nodes connect; required when `node` is 0.0.0.0 or [::]. A host name is resolved
+    /// on every connection attempt. Default `node`.
     #[serde(default)]
     pub advertise_node: Option<Address>,
-    /// What clients are told to dial. Default `client`.
+    /// Address that is advertised to clients. Default `client`.
     #[serde(default)]
     pub advertise_client: Option<Address>,
-    /// HOST:PORT for browsers, load balancers and monitors, with the certificates of the client port. Default none: the port is
-    /// not opened.
+    /// HOST:PORT for browsers, load balancers and monitoring; uses the certificates of the client port.
+    /// Default none: the port is not opened.
     #[serde(default)]
     pub http: Option<Address>,
-    /// Names that browsers call the HTTP port by, besides its addresses, `localhost` and the names in this section: that of a
-    /// proxy before it. Default none.
+    /// Additional host names under which browsers reach the HTTP port, such as that of a reverse proxy. IP
+    /// addresses, `localhost` and the hosts in this section are always accepted. Default none.
     #[serde(default)]
     pub http_names: Vec<String>,
-    /// What `/primary` and `/replica` answer on a node that knows no leader: by what it knew last, or 503 to all. Default last.
+    /// How `/primary` and `/replica` respond on a node that knows no leader: from the last known state
+    /// (`last`), or always with 503 (`nothing`). Default last.
     #[serde(default)]
     pub http_without_leader: WithoutLeader,
-    /// Whether orchestrator's words at `/api` may change something (docs/coming-from.md). They do so by GET, for callers with a
-    /// name and never through a browser. Default true.
+    /// Whether the orchestrator-compatible endpoints under `/api` may make changes (docs/coming-from.md).
+    /// They do so by GET, only for authenticated callers and never from a browser. Default true.
     #[serde(default = "yes")]
     pub http_changes_by_get: bool,
 }
@@ -166,29 +178,30 @@ fn yes() -> bool {
     true
 }
 
-/// What checks answer without a leader.
+/// The behaviour of the `/primary` and `/replica` health checks while there is no leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WithoutLeader {
-    /// By the last epoch known: applications go on while the group is away.
+    /// Respond from the last known state, so that applications keep running while the group has no leader.
     #[default]
     Last,
-    /// Nothing is the primary: applications stop rather than write to one that was replaced.
+    /// Report no primary, so that applications stop rather than write to a server that may have been
+    /// replaced.
     Nothing,
 }
 
 impl Listen {
-    /// What other nodes dial.
+    /// Returns the address to which other nodes connect.
     pub fn node_advertised(&self) -> &Address {
         self.advertise_node.as_ref().unwrap_or(&self.node)
     }
 
-    /// What clients dial.
+    /// Returns the address to which clients connect.
     pub fn client_advertised(&self) -> &Address {
         self.advertise_client.as_ref().unwrap_or(&self.client)
     }
 
-    /// What the HTTP port may be called.
+    /// Returns the host names that the HTTP port accepts.
     pub fn names(&self) -> Vec<String> {
         let own = [self.http.as_ref(), Some(self.node_advertised()), Some(self.client_advertised())];
         let own = own.into_iter().flatten().map(|address| address.host.clone());
@@ -196,46 +209,48 @@ impl Listen {
     }
 }
 
-/// Certificates. A port without them needs `plaintext = true`.
+/// Certificates. A port without them requires `plaintext = true`.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tls {
-    /// Allow ports without certificates; beyond loopback the node warns loudly at every start. Default false.
+    /// Allows ports without TLS. If such a port is not on loopback, the node warns at every start. Default
+    /// false.
     #[serde(default)]
     pub plaintext: bool,
-    /// Node port: authority that the certificates of all nodes come from.
+    /// Node port: the CA that issues the certificates of all nodes.
     #[serde(default)]
     pub node_ca: Option<PathBuf>,
-    /// Node port: this node's certificate; it bears the name `node-ID.GROUP.quorate` and serves both ends of a connection.
+    /// Node port: this node's certificate. It must have the DNS name `node-ID.GROUP.quorate` and be valid as
+    /// both server and client.
     #[serde(default)]
     pub node_cert: Option<PathBuf>,
-    /// Node port: its private key.
+    /// Node port: the private key of `node_cert`.
     #[serde(default)]
     pub node_key: Option<PathBuf>,
-    /// Client port: authority that clients' certificates must come from.
+    /// Client port: the CA that must have issued the clients' certificates.
     #[serde(default)]
     pub client_ca: Option<PathBuf>,
-    /// Client port: what this node shows to clients.
+    /// Client port: the certificate that this node presents to clients.
     #[serde(default)]
     pub client_cert: Option<PathBuf>,
-    /// Client port: its private key.
+    /// Client port: the private key of `client_cert`.
     #[serde(default)]
     pub client_key: Option<PathBuf>,
 }
 
-/// Three PEM files that belong together.
+/// The PEM files of one port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PemFiles {
-    /// Authority.
+    /// The CA certificates.
     pub ca: PathBuf,
-    /// Own certificate.
+    /// The port's own certificate.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
 }
 
 impl Tls {
-    /// Certificates of the node port; `None` is plain text.
+    /// Returns the node port's files, or `None` if it does not use TLS.
     pub fn node(&self) -> Option<PemFiles> {
         Some(PemFiles {
             ca: self.node_ca.clone()?,
@@ -244,7 +259,7 @@ impl Tls {
         })
     }
 
-    /// Certificates of the client port; `None` is plain text.
+    /// Returns the client port's files, or `None` if it does not use TLS.
     pub fn client(&self) -> Option<PemFiles> {
         let (ca, cert, key) = (self.client_ca.clone()?, self.client_cert.clone()?, self.client_key.clone()?);
         Some(PemFiles { ca, cert, key })
@@ -255,7 +270,7 @@ impl Tls {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Servers {
-    /// Account; README.md lists its grants.
+    /// The account's user name; README.md lists the grants that it needs.
     pub user: String,
     /// File whose first line is the password. Default this or `password_env`.
     #[serde(default)]
@@ -269,17 +284,18 @@ pub struct Servers {
     /// Whether connections to servers are encrypted. Default off.
     #[serde(default)]
     pub tls: ServerTls,
-    /// Authority that the servers' certificates must come from; needed with `required`.
+    /// The CA that must have issued the servers' certificates; needed with `required`.
     #[serde(default)]
     pub tls_ca: Option<PathBuf>,
-    /// Whether a server's certificate must bear the name or address that was dialled: needed where its authority issues for
-    /// others, too. The certificates that MySQL makes for itself bear none. Default false.
+    /// Whether a server's certificate must match the host name or address used to connect. Set it if the CA
+    /// also issues certificates for other purposes. MySQL's auto-generated certificates contain no such name.
+    /// Default false.
     #[serde(default)]
     pub tls_check_names: bool,
-    /// This node's certificate for servers that want one.
+    /// This node's client certificate, for servers that require one.
     #[serde(default)]
     pub tls_cert: Option<PathBuf>,
-    /// Its private key.
+    /// The private key of `tls_cert`.
     #[serde(default)]
     pub tls_key: Option<PathBuf>,
 }
@@ -288,18 +304,18 @@ pub struct Servers {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServerTls {
-    /// Plain text.
+    /// No TLS.
     #[default]
     Off,
-    /// TLS, checked against `tls_ca`, or no connection.
+    /// TLS is required, and the server's certificate is verified against `tls_ca`.
     Required,
 }
 
-/// The account that replicas use.
+/// The account and TLS settings with which replicas connect to their sources.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Replication {
-    /// Account.
+    /// The replication account's user name.
     pub user: String,
     /// File whose first line is the password. Default this or `password_env`.
     #[serde(default)]
@@ -310,26 +326,27 @@ pub struct Replication {
     /// The password, once loaded.
     #[serde(skip)]
     pub password: Secret,
-    /// Whether the channels that Quorate points are encrypted; policy key `replication_tls` says so for single clusters.
-    /// Default preferred.
+    /// Whether the replication channels that Quorate configures use TLS; the policy key `replication_tls`
+    /// overrides this per cluster. Default preferred.
     #[serde(default)]
     pub tls: ReplicationTls,
-    /// Authority that a replica checks its source by: a path on the database servers. Default what its channel had.
+    /// The CA with which a replica verifies its source, as a path on the database servers. Default the
+    /// channel's existing setting.
     #[serde(default)]
     pub tls_ca: Option<String>,
-    /// Certificate that a replica shows its source: a path on the database servers.
+    /// The client certificate that a replica presents to its source, as a path on the database servers.
     #[serde(default)]
     pub tls_cert: Option<String>,
-    /// Its private key, likewise.
+    /// The private key of `tls_cert`, as a path on the database servers.
     #[serde(default)]
     pub tls_key: Option<String>,
-    /// Whether a replica checks the name in its source's certificate, too. Default false.
+    /// Whether a replica also verifies the host name in its source's certificate. Default false.
     #[serde(default)]
     pub tls_verify: bool,
 }
 
 impl Replication {
-    /// What a channel is given besides being encrypted.
+    /// Returns the TLS options for a replication channel, other than the one that enables TLS.
     pub fn tls_options(&self) -> TlsOptions {
         let paths = [("SSL_CA", &self.tls_ca), ("SSL_CERT", &self.tls_cert), ("SSL_KEY", &self.tls_key)];
         let given = paths.into_iter().filter_map(|(name, path)| Some((name.to_owned(), path.clone()?)));
@@ -339,11 +356,12 @@ impl Replication {
 }
 
 impl Config {
-    /// Reads and checks the file and everything it names: certificates and passwords. Opens no socket.
+    /// Reads and validates the file and the files that it refers to, such as certificates and passwords.
+    /// Opens no socket.
     pub fn load(file: &Path) -> Result<Self, ConfigError> {
-        let unread = |source| ConfigError::Read { file: file.to_owned(), source };
-        let text = String::from_utf8(pem::read(file).map_err(unread)?)
-            .map_err(|error| unread(io::Error::new(io::ErrorKind::InvalidData, error.utf8_error())))?;
+        let read_error = |source| ConfigError::Read { file: file.to_owned(), source };
+        let text = String::from_utf8(pem::read(file).map_err(read_error)?)
+            .map_err(|error| read_error(io::Error::new(io::ErrorKind::InvalidData, error.utf8_error())))?;
         let mut config = Self::parse(file, &text)?;
         config.anchor(file.parent().unwrap_or(Path::new("")));
         certificates::check(&config, &Place { file, text: &text })?;
@@ -357,19 +375,19 @@ impl Config {
         Ok(config)
     }
 
-    /// Reads the text and checks its values against each other; opens nothing.
+    /// Parses and validates the text. Opens no file or socket.
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
-        let place = Place { file, text };
-        let config: Self = toml::from_str(text).map_err(|error| place.explain(&error))?;
-        check::check(&config, &place)?;
+        let source = Place { file, text };
+        let config: Self = toml::from_str(text).map_err(|error| source.explain(&error))?;
+        check::check(&config, &source)?;
         Ok(config)
     }
 
-    /// Paths in the file are relative to its folder.
+    /// Resolves relative paths against `folder`, the directory of the configuration file.
     fn anchor(&mut self, folder: &Path) {
-        let of_sinks = outlets::files(&mut self.webhooks, &mut self.stores);
-        of_sinks.for_each(|(_, path)| *path = folder.join(&*path));
-        let named = [
+        let sink_files = outlets::files(&mut self.webhooks, &mut self.stores);
+        sink_files.for_each(|(_, path)| *path = folder.join(&*path));
+        let paths = [
             &mut self.tls.node_ca,
             &mut self.tls.node_cert,
             &mut self.tls.node_key,
@@ -383,25 +401,28 @@ impl Config {
             &mut self.replication.password_file,
             &mut self.rights.users_file,
         ];
-        for path in named.into_iter().flatten().chain([&mut self.data_dir]) {
+        for path in paths.into_iter().flatten().chain([&mut self.data_dir]) {
             *path = folder.join(&*path);
         }
     }
 
-    /// Later on the file is read again whenever somebody asks.
-    fn check_users(&self, place: &Place<'_>) -> Result<(), ConfigError> {
+    /// Checks that the users file can be read. While the node runs, the file is reloaded whenever it changes.
+    fn check_users(&self, source: &Place<'_>) -> Result<(), ConfigError> {
         let Some(users) = &self.rights.users_file else { return Ok(()) };
-        let useless = |error| {
-            place.wrong("rights.users_file", format!("names {}, of no use: {error}", users.display()))
+        let unusable = |error| {
+            source.wrong(
+                "rights.users_file",
+                format!("names {}, which cannot be used: {error}", users.display()),
+            )
         };
-        crate::rights::users::read(users).map(|_| ()).map_err(useless)
+        crate::rights::users::read(users).map(|_| ()).map_err(unusable)
     }
 
-    fn load_passwords(&mut self, place: &Place<'_>) -> Result<(), ConfigError> {
+    fn load_passwords(&mut self, source: &Place<'_>) -> Result<(), ConfigError> {
         let (file, variable) = (&self.servers.password_file, &self.servers.password_env);
-        self.servers.password = secret::load(place, "servers", file, variable)?;
+        self.servers.password = secret::load(source, "servers", file, variable)?;
         let (file, variable) = (&self.replication.password_file, &self.replication.password_env);
-        self.replication.password = secret::load(place, "replication", file, variable)?;
+        self.replication.password = secret::load(source, "replication", file, variable)?;
         Ok(())
     }
 }

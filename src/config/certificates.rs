@@ -1,5 +1,6 @@
-//! Certificates are looked at before the node starts: whether they can be read, are valid today, come from the
-//! authority they should, and bear this node's name. What peers and clients bring is checked by TLS itself.
+//! Checks of the certificates before the node starts: that they can be read, are currently valid, were issued
+//! by the right CA, and name this node. The certificates of peers and clients are checked in the TLS
+//! handshake.
 
 use std::{path::Path, time::SystemTime};
 
@@ -10,103 +11,106 @@ use super::{Config, ConfigError, PemFiles, Place, Secret, secret};
 use crate::wire::{certificates, pem};
 
 impl Config {
-    /// The passwords of the accounts on the servers and of replicas, as their files have them now.
+    /// Reloads the passwords of the `[servers]` account and the `[replication]` account.
     pub fn passwords_now(&self) -> Result<(Secret, Secret), ConfigError> {
-        let place = Place { file: Path::new(""), text: "" };
+        let source = Place { file: Path::new(""), text: "" };
         let (servers, replication) = (&self.servers, &self.replication);
         Ok((
-            secret::load(&place, "servers", &servers.password_file, &servers.password_env)?,
-            secret::load(&place, "replication", &replication.password_file, &replication.password_env)?,
+            secret::load(&source, "servers", &servers.password_file, &servers.password_env)?,
+            secret::load(&source, "replication", &replication.password_file, &replication.password_env)?,
         ))
     }
 }
 
 impl Config {
-    /// What does not keep this node from starting, and is wrong all the same.
+    /// Returns warnings about certificates that do not prevent the node from starting.
     pub fn warnings(&self) -> Vec<String> {
-        let client =
-            self.tls.client().and_then(|files| ends(&files.cert)).filter(|end| *end < SystemTime::now());
-        let say = |_| {
-            "the certificate of the client port (key `tls.client_cert`), or one of its chain, has expired: no client trusts \
-             this node until the file is replaced"
+        let expired = self
+            .tls
+            .client()
+            .and_then(|files| ends(&files.cert))
+            .filter(|expiry| *expiry < SystemTime::now());
+        let warning = |_| {
+            "the client port's certificate (`tls.client_cert`) or another certificate in its chain \
+             has expired: clients will not trust this node until the file is replaced"
                 .to_owned()
         };
-        client.map(say).into_iter().collect()
+        expired.map(warning).into_iter().collect()
     }
 }
 
-/// All that the file names.
-pub fn check(config: &Config, place: &Place<'_>) -> Result<(), ConfigError> {
+/// Checks all certificate and key files of `[tls]` and `[servers]`.
+pub fn check(config: &Config, source: &Place<'_>) -> Result<(), ConfigError> {
     if let Some(files) = config.tls.node() {
         let name = format!("node-{}.{}.quorate", config.node_id, config.group);
-        check_port(place, "node", &files, Some(&name))?;
+        check_port(source, "node", &files, Some(&name))?;
     }
     if let Some(files) = config.tls.client() {
-        check_port(place, "client", &files, None)?;
+        check_port(source, "client", &files, None)?;
     }
     let servers = &config.servers;
     for (key, file) in [("tls_ca", &servers.tls_ca), ("tls_cert", &servers.tls_cert)] {
         if let Some(file) = file {
-            read(place, &format!("servers.{key}"), file)?;
+            read(source, &format!("servers.{key}"), file)?;
         }
     }
     if let Some(file) = &servers.tls_key {
-        place.read("servers.tls_key", file)?;
+        source.read("servers.tls_key", file)?;
     }
     Ok(())
 }
 
-/// When the first certificate of a PEM file's chain ends; `None` where it cannot be read.
+/// Returns the earliest expiry of the certificates in a PEM file, or `None` if the file cannot be read.
 pub fn ends(file: &Path) -> Option<SystemTime> {
     certificates::first_end(&certificates::chain(&pem::read(file).ok()?).ok()?)
 }
 
-/// With a `name`, the certificate is for peers: it bears that name and comes from the very authority that theirs come
-/// from. Without, it is for clients, who trust whom they like.
+/// Checks the files of one port. With a `name`, it is the node port: the certificate must have that name and
+/// come from the configured CA. Without one, it is the client port, whose clients choose which CA they trust.
 fn check_port(
-    place: &Place<'_>,
+    source: &Place<'_>,
     port: &str,
     files: &PemFiles,
     name: Option<&str>,
 ) -> Result<(), ConfigError> {
     let (ca_key, cert_key, key_key) =
         (format!("tls.{port}_ca"), format!("tls.{port}_cert"), format!("tls.{port}_key"));
-    let authorities = read(place, &ca_key, &files.ca)?;
-    let chain = read(place, &cert_key, &files.cert)?;
-    check_key(place, &key_key, &files.key)?;
-    // The very thing that `serve` begins with.
+    let authorities = read(source, &ca_key, &files.ca)?;
+    let chain = read(source, &cert_key, &files.cert)?;
+    check_key(source, &key_key, &files.key)?;
+    // Build the listener's configuration exactly as `serve` does.
     let all =
         certificates::Files { ca: Some(files.ca.clone()), cert: files.cert.clone(), key: files.key.clone() };
     let usable = all.read().map_err(|error| error.to_string()).and_then(|pems| pems.listener().map(drop));
-    let shown = files.cert.display();
-    let wrong = |what: String| place.wrong(&cert_key, format!("names {shown}, {what}"));
+    let cert_path = files.cert.display();
+    let wrong = |what: String| source.wrong(&cert_key, format!("names {cert_path}, {what}"));
     let mut anchors = Vec::new();
     for authority in &authorities {
         anchors.push(anchor_from_trusted_cert(authority).map_err(|error| {
-            place.wrong(
+            source.wrong(
                 &ca_key,
-                format!("names {}, which is no authority's certificate: {error}", files.ca.display()),
+                format!("names {}, which is not a valid CA certificate: {error}", files.ca.display()),
             )
         })?);
     }
-    let Some((own, between)) = chain.split_first() else { return Err(wrong("which is empty".into())) };
-    let own = EndEntityCert::try_from(own).map_err(|error| wrong(in_words(&error, &ca_key)))?;
-    if let Err(why) = usable {
-        return Err(match why.contains("KeyMismatch") || why.contains("keys may not be consistent") {
+    let Some((leaf, intermediates)) = chain.split_first() else { return Err(wrong("which is empty".into())) };
+    let leaf = EndEntityCert::try_from(leaf).map_err(|error| wrong(in_words(&error, &ca_key)))?;
+    if let Err(reason) = usable {
+        return Err(match reason.contains("KeyMismatch") || reason.contains("keys may not be consistent") {
             true => {
                 let key = files.key.display();
-                place.wrong(
+                source.wrong(
                     &key_key,
-                    format!("names {key}, which is not the key of the certificate in {shown}"),
+                    format!("names {key}, which is not the key of the certificate in {cert_path}"),
                 )
             }
-            false => wrong(format!("which cannot be used: {why}")),
+            false => wrong(format!("which cannot be used: {reason}")),
         });
     }
-    let verified = own.verify_for_usage(
+    let verified = leaf.verify_for_usage(
         webpki::ALL_VERIFICATION_ALGS,
         &anchors,
-        between,
+        intermediates,
         UnixTime::now(),
         KeyUsage::server_auth(),
         None,
@@ -114,17 +118,18 @@ fn check_port(
     );
     match verified {
         Ok(_) => {}
-        // Clients may trust another authority than theirs comes from. And one that has expired keeps them out, not this node
-        // from its work: it is replaced while that runs.
+        // Clients may trust a different CA than the one that issues their own certificates. An expired
+        // certificate locks clients out but does not stop this node's work, and it can be replaced while the
+        // node runs.
         Err(Error::UnknownIssuer | Error::CertExpired { .. } | Error::CertNotValidYet { .. })
             if name.is_none() => {}
         Err(error) => return Err(wrong(in_words(&error, &ca_key))),
     }
     match name {
-        Some(name) if !own.valid_dns_names().any(|n| n.eq_ignore_ascii_case(name)) => {
-            let names: Vec<&str> = own.valid_dns_names().collect();
+        Some(name) if !leaf.valid_dns_names().any(|n| n.eq_ignore_ascii_case(name)) => {
+            let names: Vec<&str> = leaf.valid_dns_names().collect();
             let names = if names.is_empty() { "none".into() } else { names.join(", ") };
-            Err(wrong(format!("whose names ({names}) lack `{name}`, which is this node's")))
+            Err(wrong(format!("which lacks this node's name `{name}` (its DNS names: {names})")))
         }
         _ => Ok(()),
     }
@@ -136,37 +141,42 @@ fn in_words(error: &Error, ca_key: &str) -> String {
             let days = UnixTime::now().as_secs().saturating_sub(not_after.as_secs()) / 86_400;
             format!("which expired {days} days ago")
         }
-        Error::CertNotValidYet { .. } => "which is not valid yet; is the clock right?".into(),
+        Error::CertNotValidYet { .. } => "which is not valid yet; check this machine's clock".into(),
         Error::UnsupportedCertVersion => {
-            "which is a certificate of version 1: make one of version 3, with the names it is for (subjectAltName)".into()
+            "which is an X.509 version 1 certificate: issue a version 3 certificate with a \
+             subjectAltName"
+                .into()
         }
-        Error::UnknownIssuer => format!("which does not come from the authority in `{ca_key}`"),
+        Error::UnknownIssuer => format!("which was not issued by the CA in `{ca_key}`"),
         other => format!("which cannot be used: {other}"),
     }
 }
 
-fn read(place: &Place<'_>, key: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    let pem = place.read(key, file)?;
+fn read(source: &Place<'_>, key: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+    let pem = source.read(key, file)?;
     let shown = file.display();
     match certificates::chain(&pem) {
         Ok(list) if list.is_empty() => {
-            Err(place.wrong(key, format!("names {shown}, which holds no PEM certificate")))
+            Err(source.wrong(key, format!("names {shown}, which contains no PEM certificate")))
         }
         Ok(list) => Ok(list),
-        Err(error) => Err(place.wrong(key, format!("names {shown}, which cannot be read: {error}"))),
+        Err(error) => Err(source.wrong(key, format!("names {shown}, which cannot be read: {error}"))),
     }
 }
 
-fn check_key(place: &Place<'_>, key: &str, file: &Path) -> Result<(), ConfigError> {
-    let pem = place.read(key, file)?;
+fn check_key(source: &Place<'_>, key: &str, file: &Path) -> Result<(), ConfigError> {
+    let pem = source.read(key, file)?;
     let text = String::from_utf8_lossy(&pem);
     match PrivateKeyDer::from_pem_slice(&pem) {
         _ if text.contains("ENCRYPTED") => {
-            let what = "which is encrypted, and nobody is there to type its passphrase: `openssl pkey -in FILE -out PLAIN` writes it plainly";
-            Err(place.wrong(key, format!("names {}, {what}", file.display())))
+            let what = "which is encrypted, but the node cannot prompt for a passphrase; decrypt it with \
+                 `openssl pkey -in FILE -out PLAIN`";
+            Err(source.wrong(key, format!("names {}, {what}", file.display())))
         }
         Ok(_) => Ok(()),
-        Err(_) => Err(place.wrong(key, format!("names {}, which holds no PEM private key", file.display()))),
+        Err(_) => {
+            Err(source.wrong(key, format!("names {}, which contains no PEM private key", file.display())))
+        }
     }
 }
 
@@ -177,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_certificate_is_read_whoever_issued_it() {
+    fn expiry_is_read_without_verifying_the_issuer() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("own.pem");
         let mut params = CertificateParams::new(vec!["db1".to_owned()]).unwrap();
@@ -191,7 +201,7 @@ mod tests {
         assert_eq!(ends(&file), None);
     }
 
-    /// An authority, one between, and a certificate of that with its key: what a client port may be given.
+    /// Returns a root CA, an intermediate CA, a leaf certificate and the leaf's key, as PEM.
     fn chain() -> [String; 4] {
         let authority = |name: &str| {
             let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -204,16 +214,16 @@ mod tests {
         let root = authority("root");
         let root_pem = root.self_signed(&root_key).unwrap().pem();
         let root = Issuer::new(root, root_key);
-        let middle = authority("between");
-        let middle_pem = middle.signed_by(&middle_key, &root).unwrap().pem();
-        let middle = Issuer::new(middle, middle_key);
-        let mut own = CertificateParams::new(vec!["db1".to_owned()]).unwrap();
-        own.distinguished_name.push(DnType::CommonName, "own");
-        let own_pem = own.signed_by(&key, &middle).unwrap().pem();
+        let intermediate = authority("between");
+        let middle_pem = intermediate.signed_by(&middle_key, &root).unwrap().pem();
+        let intermediate = Issuer::new(intermediate, middle_key);
+        let mut leaf = CertificateParams::new(vec!["db1".to_owned()]).unwrap();
+        leaf.distinguished_name.push(DnType::CommonName, "own");
+        let own_pem = leaf.signed_by(&key, &intermediate).unwrap().pem();
         [root_pem, middle_pem, own_pem, key.serialize_pem()]
     }
 
-    /// What the check says of a client port with these files.
+    /// Checks a client port with these files.
     fn checked(ca: &str, cert: &str, key: &str) -> Result<(), String> {
         let folder = tempfile::tempdir().unwrap();
         let save = |name: &str, text: &str| {
@@ -227,23 +237,23 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_read_as_people_save_them() {
-        let [root, middle, own, key] = chain();
-        let in_one = own.trim().replace('\n', " ");
+    fn misordered_and_mangled_pem_files_are_accepted() {
+        let [root, intermediate, leaf, key] = chain();
+        let in_one = leaf.trim().replace('\n', " ");
         for (cert, what) in [
-            (format!("{own}{middle}"), "as it should be"),
-            (format!("{middle}{own}"), "in the wrong order"),
-            (format!("{in_one}\n{middle}"), "one in one line"),
-            (format!("\u{feff}{own}{middle}\0"), "with a mark before and a zero behind"),
+            (format!("{leaf}{intermediate}"), "in the right order"),
+            (format!("{intermediate}{leaf}"), "in the wrong order"),
+            (format!("{in_one}\n{intermediate}"), "without line breaks"),
+            (format!("\u{feff}{leaf}{intermediate}\0"), "with a byte-order mark and a trailing NUL"),
         ] {
             assert_eq!(checked(&root, &cert, &key), Ok(()), "{what}");
         }
     }
 
     #[test]
-    fn a_key_that_cannot_serve_is_refused_with_its_cause() {
-        let [root, middle, own, _] = chain();
-        let cert = format!("{own}{middle}");
+    fn mismatched_and_encrypted_keys_are_rejected_with_the_cause() {
+        let [root, intermediate, leaf, _] = chain();
+        let cert = format!("{leaf}{intermediate}");
         let why = checked(&root, &cert, &KeyPair::generate().unwrap().serialize_pem()).unwrap_err();
         assert!(
             why.contains("`tls.client_key`") && why.contains("is not the key of the certificate"),

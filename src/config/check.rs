@@ -1,26 +1,26 @@
-//! Rules between the values of a node's file, checked before any socket or directory is opened.
+//! Validation of the configuration's values and their combinations, before any socket or directory is opened.
 
 use super::{Config, ConfigError, Place, ServerTls, WithoutLeader, outlets};
 use crate::model::{address::Address, replication_tls::ReplicationTls};
 
 type Checked = Result<(), ConfigError>;
 
-/// What a limit of clients may be: the command line, a watcher and a monitor find room; and beyond the upper bound it is
-/// none.
+/// Allowed range of the client limits. The minimum leaves room for the CLI, an event watcher and a monitor. A
+/// value above the maximum would not limit anything.
 const LIMITS: std::ops::RangeInclusive<usize> = 8..=1_000_000;
 
-/// All of them.
-pub fn check(config: &Config, place: &Place<'_>) -> Checked {
-    check_names(config, place)?;
-    check_listen(config, place)?;
-    check_tls(config, place)?;
-    check_servers(config, place)?;
-    check_replication(config, place)?;
-    check_limits(config, place)?;
-    check_rights(config, place)?;
-    check_rights_can_match(config, place)?;
-    check_commands(config, place)?;
-    outlets::check(config, place)
+/// Runs all checks.
+pub fn check(config: &Config, source: &Place<'_>) -> Checked {
+    check_names(config, source)?;
+    check_listen(config, source)?;
+    check_tls(config, source)?;
+    check_servers(config, source)?;
+    check_replication(config, source)?;
+    check_limits(config, source)?;
+    check_rights(config, source)?;
+    check_rights_can_match(config, source)?;
+    check_commands(config, source)?;
+    outlets::check(config, source)
 }
 
 impl Config {
@@ -48,7 +48,7 @@ impl Config {
 }
 
 /// Refuses the entries of `[rights]` that could never match.
-fn check_rights_can_match(config: &Config, place: &Place<'_>) -> Checked {
+fn check_rights_can_match(config: &Config, source: &Place<'_>) -> Checked {
     let rights = &config.rights;
     let roles = [("admins", &rights.admins), ("operators", &rights.operators), ("viewers", &rights.viewers)];
     for (key, names) in
@@ -59,13 +59,13 @@ fn check_rights_can_match(config: &Config, place: &Place<'_>) -> Checked {
         if let Some(name) = names.iter().find(is_pattern) {
             let what =
                 format!("has {name:?}; names are matched exactly, and only \"*\" alone stands for everybody");
-            return Err(place.wrong(&format!("rights.{key}"), what));
+            return Err(source.wrong(&format!("rights.{key}"), what));
         }
     }
     let has_inner_star = |pattern: &&String| pattern.strip_suffix('*').unwrap_or(pattern).contains('*');
     if let Some(pattern) = rights.operators_of.keys().find(has_inner_star) {
         let what = format!("has the pattern {pattern:?}; `*` is only allowed at the end");
-        return Err(place.wrong("rights.operators_of", what));
+        return Err(source.wrong("rights.operators_of", what));
     }
     for proxy in &rights.proxies {
         let what = match proxy.parse::<std::net::IpAddr>().map(|ip| ip.to_canonical().to_string()) {
@@ -77,112 +77,124 @@ fn check_rights_can_match(config: &Config, place: &Place<'_>) -> Checked {
             }
             _ => continue,
         };
-        return Err(place.wrong("rights.proxies", what));
+        return Err(source.wrong("rights.proxies", what));
     }
     let is_header =
         |name: &String| !name.is_empty() && name.chars().all(|c| c.is_ascii_graphic() && c != ':');
     match rights.proxy_header.as_ref().is_none_or(is_header) {
         true => Ok(()),
-        false => Err(place.wrong("rights.proxy_header", "is not the name of an HTTP header")),
+        false => Err(source.wrong("rights.proxy_header", "is not the name of an HTTP header")),
     }
 }
 
-fn check_rights(config: &Config, place: &Place<'_>) -> Checked {
+fn check_rights(config: &Config, source: &Place<'_>) -> Checked {
     let rights = &config.rights;
     let lists = [&rights.admins, &rights.operators, &rights.viewers];
-    let ruled = lists.iter().any(|names| !names.is_empty()) || !rights.operators_of.is_empty();
-    if ruled && rights.admins.is_empty() {
-        let what = "is empty, but other rights are given: then nobody could change the group and its policy";
-        return Err(place.wrong("rights.admins", what));
+    let has_roles = lists.iter().any(|names| !names.is_empty()) || !rights.operators_of.is_empty();
+    if has_roles && rights.admins.is_empty() {
+        let what = "is empty, but other roles are assigned, so nobody could change the group or its policy";
+        return Err(source.wrong("rights.admins", what));
     }
-    if rights.users_file.is_some() && !ruled {
+    if rights.users_file.is_some() && !has_roles {
         return Err(
-            place.wrong("rights.users_file", "names users, but nobody is given a right: set `rights.admins`")
+            source.wrong("rights.users_file", "is set, but no roles are assigned: set `rights.admins`")
         );
     }
     match (&rights.proxy_header, rights.proxies.is_empty()) {
-        (Some(_), true) => Err(place.wrong("rights.proxies", "is empty; `rights.proxy_header` needs it")),
-        (None, false) => Err(place.wrong("rights.proxy_header", "is missing; `rights.proxies` needs it")),
+        (Some(_), true) => Err(source.wrong("rights.proxies", "is empty; `rights.proxy_header` needs it")),
+        (None, false) => Err(source.wrong("rights.proxy_header", "is missing; `rights.proxies` needs it")),
         _ => Ok(()),
     }
 }
 
-fn check_commands(config: &Config, place: &Place<'_>) -> Checked {
-    let is_path = |words: &Vec<String>| words.first().is_some_and(|path| path.starts_with('/'));
-    match config.commands.iter().find(|(_, words)| !is_path(words)) {
+fn check_commands(config: &Config, source: &Place<'_>) -> Checked {
+    let is_path = |argv: &Vec<String>| argv.first().is_some_and(|path| path.starts_with('/'));
+    match config.commands.iter().find(|(_, argv)| !is_path(argv)) {
         Some((name, _)) => {
-            let what = "must be a list that begins with the path of a program, which begins with `/`";
-            Err(place.wrong(&format!("commands.{name}"), what))
+            let what = "must be a list that starts with the absolute path of a program";
+            Err(source.wrong(&format!("commands.{name}"), what))
         }
         None => Ok(()),
     }
 }
 
-fn check_limits(config: &Config, place: &Place<'_>) -> Checked {
+fn check_limits(config: &Config, source: &Place<'_>) -> Checked {
     let limits = &config.limits;
     for (key, value) in
         [("client_connections", limits.client_connections), ("client_streams", limits.client_streams)]
     {
         if !LIMITS.contains(&value) {
             let what = format!("is {value}; it must be {} to {}", LIMITS.start(), LIMITS.end());
-            return Err(place.wrong(&format!("limits.{key}"), what));
+            return Err(source.wrong(&format!("limits.{key}"), what));
         }
     }
     Ok(())
 }
 
-fn check_names(config: &Config, place: &Place<'_>) -> Checked {
+fn check_names(config: &Config, source: &Place<'_>) -> Checked {
     if config.node_id == 0 {
-        return Err(place.wrong("node_id", "is 0; nodes are numbered from 1"));
+        return Err(source.wrong("node_id", "is 0; nodes are numbered from 1"));
     }
     let group = config.group.as_str();
     let plain = group.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
     if group.is_empty() || group.len() > 40 || !plain || group.starts_with('-') || group.ends_with('-') {
-        let what = "must have 1 to 40 of a-z, 0-9 and `-`, and may not begin or end with `-`";
-        return Err(place.wrong("group", what));
+        let what = "must be 1 to 40 characters from a-z, 0-9 and `-`, and must not begin or end with `-`";
+        return Err(source.wrong("group", what));
     }
     if config.data_dir.as_os_str().is_empty() {
-        return Err(place.wrong("data_dir", "is empty"));
+        return Err(source.wrong("data_dir", "is empty"));
     }
     for (key, text) in
         [("servers.user", &config.servers.user), ("replication.user", &config.replication.user)]
     {
         if text.is_empty() {
-            return Err(place.wrong(key, "is empty"));
+            return Err(source.wrong(key, "is empty"));
         }
     }
     Ok(())
 }
 
-fn check_listen(config: &Config, place: &Place<'_>) -> Checked {
+fn check_listen(config: &Config, source: &Place<'_>) -> Checked {
     let listen = &config.listen;
     if listen.node == listen.client {
-        return Err(place.wrong("listen.client", format!("is {}, and so is `listen.node`", listen.client)));
+        return Err(source.wrong(
+            "listen.client",
+            format!("is {}, the same as `listen.node`; each port needs its own address", listen.client),
+        ));
     }
     if let Some(http) = &listen.http
-        && let Some((other, _)) =
-            [("node", &listen.node), ("client", &listen.client)].into_iter().find(|(_, at)| *at == http)
+        && let Some((other, _)) = [("node", &listen.node), ("client", &listen.client)]
+            .into_iter()
+            .find(|(_, address)| *address == http)
     {
-        return Err(place.wrong("listen.http", format!("is {http}, and so is `listen.{other}`")));
+        return Err(source.wrong(
+            "listen.http",
+            format!("is {http}, the same as `listen.{other}`; each port needs its own address"),
+        ));
     }
     if listen.http.is_none() && !listen.http_names.is_empty() {
-        return Err(place.wrong("listen.http_names", "is given, but `listen.http` is not"));
+        return Err(source.wrong("listen.http_names", "is given, but `listen.http` is not"));
     }
     let has_more_than_host =
         |name: &&String| name.contains(['/', '*']) || name.contains(':') && !name.ends_with(']');
     if let Some(name) = listen.http_names.iter().find(has_more_than_host) {
         let what = format!("has {name:?}; write a host name without scheme, port or wildcard");
-        return Err(place.wrong("listen.http_names", what));
+        return Err(source.wrong("listen.http_names", what));
     }
-    for (key, at, advertised) in
+    for (key, address, advertised) in
         [("node", &listen.node, &listen.advertise_node), ("client", &listen.client, &listen.advertise_client)]
     {
-        if any_interface(at) && advertised.is_none() {
-            let what = format!("is {at}, which nobody can dial: set `listen.advertise_{key}`");
-            return Err(place.wrong(&format!("listen.{key}"), what));
+        if any_interface(address) && advertised.is_none() {
+            let what = format!(
+                "is {address}, a wildcard address that others cannot connect to: set `listen.advertise_{key}`"
+            );
+            return Err(source.wrong(&format!("listen.{key}"), what));
         }
         if advertised.as_ref().is_some_and(any_interface) {
-            return Err(place.wrong(&format!("listen.advertise_{key}"), "is an address that nobody can dial"));
+            return Err(source.wrong(
+                &format!("listen.advertise_{key}"),
+                "is a wildcard address that others cannot connect to",
+            ));
         }
     }
     Ok(())
@@ -192,7 +204,7 @@ fn any_interface(address: &Address) -> bool {
     matches!(address.host.as_str(), "0.0.0.0" | "::" | "0")
 }
 
-fn check_tls(config: &Config, place: &Place<'_>) -> Checked {
+fn check_tls(config: &Config, source: &Place<'_>) -> Checked {
     let tls = &config.tls;
     let mut plain = Vec::new();
     for (port, files) in [
@@ -204,69 +216,70 @@ fn check_tls(config: &Config, place: &Place<'_>) -> Checked {
             let what = format!(
                 "is missing; the {port} port needs `{port}_ca`, `{port}_cert` and `{port}_key`, or none"
             );
-            return Err(place.wrong(&format!("tls.{port}_{name}"), what));
+            return Err(source.wrong(&format!("tls.{port}_{name}"), what));
         }
         if given == 0 {
             plain.push(port);
         }
     }
     match (tls.plaintext, plain.as_slice()) {
-        (true, []) => Err(place
+        (true, []) => Err(source
             .wrong("tls.plaintext", "is true, but both ports have certificates; remove one or the other")),
         (false, [port, ..]) => {
             let what =
                 format!("is missing: the {port} port has no certificates, and `tls.plaintext` is not true");
-            Err(place.wrong(&format!("tls.{port}_cert"), what))
+            Err(source.wrong(&format!("tls.{port}_cert"), what))
         }
         _ => Ok(()),
     }
 }
 
-fn check_servers(config: &Config, place: &Place<'_>) -> Checked {
+fn check_servers(config: &Config, source: &Place<'_>) -> Checked {
     let servers = &config.servers;
     match (servers.tls, &servers.tls_ca) {
         (ServerTls::Required, None) => {
-            return Err(place.wrong("servers.tls_ca", "is missing; `servers.tls = \"required\"` needs it"));
+            return Err(source.wrong("servers.tls_ca", "is missing; `servers.tls = \"required\"` needs it"));
         }
         (ServerTls::Off, Some(_)) => {
             return Err(
-                place.wrong("servers.tls_ca", "is given, but `servers.tls` is off; set it to \"required\"")
+                source.wrong("servers.tls_ca", "is given, but `servers.tls` is off; set it to \"required\"")
             );
         }
         _ => {}
     }
     if servers.tls_check_names && servers.tls == ServerTls::Off {
         let what = "is true, but `servers.tls` is off; set it to \"required\"";
-        return Err(place.wrong("servers.tls_check_names", what));
+        return Err(source.wrong("servers.tls_check_names", what));
     }
     match (&servers.tls_cert, &servers.tls_key) {
-        (Some(_), None) => Err(place.wrong("servers.tls_key", "is missing; `servers.tls_cert` needs it")),
-        (None, Some(_)) => Err(place.wrong("servers.tls_cert", "is missing; `servers.tls_key` needs it")),
+        (Some(_), None) => Err(source.wrong("servers.tls_key", "is missing; `servers.tls_cert` needs it")),
+        (None, Some(_)) => Err(source.wrong("servers.tls_cert", "is missing; `servers.tls_key` needs it")),
         (Some(_), Some(_)) if servers.tls == ServerTls::Off => {
-            Err(place.wrong("servers.tls_cert", "is given, but `servers.tls` is off; set it to \"required\""))
+            Err(source
+                .wrong("servers.tls_cert", "is given, but `servers.tls` is off; set it to \"required\""))
         }
         _ => Ok(()),
     }
 }
 
-fn check_replication(config: &Config, place: &Place<'_>) -> Checked {
+fn check_replication(config: &Config, source: &Place<'_>) -> Checked {
     let replication = &config.replication;
     let given = [&replication.tls_ca, &replication.tls_cert, &replication.tls_key];
-    let missing = |key: &str, what: &str| Err(place.wrong(&format!("replication.{key}"), what));
+    let invalid = |key: &str, what: &str| Err(source.wrong(&format!("replication.{key}"), what));
     if replication.tls == ReplicationTls::Off && given.iter().any(|path| path.is_some()) {
-        return missing("tls", "is off, but certificates are named for it; remove one or the other");
+        return invalid("tls", "is off, but certificate paths are set; remove one or the other");
     }
     if given.iter().any(|path| path.as_ref().is_some_and(|path| !path.starts_with('/'))) {
-        return missing(
+        return invalid(
             "tls",
-            "names a path that does not begin with `/`: these are paths on the database servers",
+            "has a certificate path that is not absolute; these are paths on the database servers",
         );
     }
     match (&replication.tls_cert, &replication.tls_key) {
-        (Some(_), None) => missing("tls_key", "is missing; `replication.tls_cert` needs it"),
-        (None, Some(_)) => missing("tls_cert", "is missing; `replication.tls_key` needs it"),
+        (Some(_), None) => invalid("tls_key", "is missing; `replication.tls_cert` needs it"),
+        (None, Some(_)) => invalid("tls_cert", "is missing; `replication.tls_key` needs it"),
         _ if replication.tls_verify && replication.tls_ca.is_none() => {
-            missing("tls_ca", "is missing; `replication.tls_verify` needs it")
+            invalid("tls_ca", "is missing; `replication.tls_verify` needs it")
         }
         _ => Ok(()),
     }

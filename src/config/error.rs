@@ -1,65 +1,56 @@
-//! What can be wrong with a node's file.
+//! Errors in a node's configuration file.
 
 use std::{fmt, io, path::PathBuf};
 
-/// One variant per kind of mistake; each names file and key, and the line where there is one.
+/// An error in the configuration. It names the file and, where known, the line and the key.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file itself.
+    /// The configuration file cannot be read.
     #[error("{} cannot be read", file.display())]
     Read {
-        /// Which.
         file: PathBuf,
-        /// The system's words.
         #[source]
         source: io::Error,
     },
-    /// No TOML.
+    /// The file is not valid TOML.
     #[error("{}{}: {what}", file.display(), At(*.line))]
     Syntax {
-        /// Which file.
         file: PathBuf,
-        /// Line.
         line: Option<usize>,
-        /// The parser's words.
+        /// The parser's message.
         what: String,
     },
-    /// A key that is none.
-    #[error("{}{}: there is no key `{key}`; {hint}", file.display(), At(*.line))]
+    /// The file has an unknown key.
+    #[error("{}{}: unknown key `{key}`; {hint}", file.display(), At(*.line))]
     UnknownKey {
-        /// Which file.
         file: PathBuf,
-        /// Line.
         line: Option<usize>,
         /// The key with its section.
         key: String,
-        /// What may be meant, and what is allowed there.
+        /// A suggested correction, or the keys that are allowed there.
         hint: String,
     },
-    /// A wrong value, or a missing one.
+    /// A value is invalid or missing.
     #[error("{}{}: `{key}` {what}", file.display(), At(*.line))]
     Value {
-        /// Which file.
         file: PathBuf,
-        /// Line, where the key stands somewhere.
+        /// The key's line, if the key is in the file.
         line: Option<usize>,
         /// The key with its section.
         key: String,
         /// What is wrong and what is allowed.
         what: String,
     },
-    /// A file that a key names.
+    /// A file that a key refers to cannot be read.
     #[error("{}{}: `{key}` names {}, which cannot be read", file.display(), At(*.line), path.display())]
     File {
-        /// Which file.
+        /// The configuration file.
         file: PathBuf,
-        /// Line.
         line: Option<usize>,
         /// The key with its section.
         key: String,
-        /// What it names.
+        /// The unreadable file.
         path: PathBuf,
-        /// The system's words.
         #[source]
         source: io::Error,
     },

@@ -1,4 +1,5 @@
-//! Whom policy may have told, besides programs: addresses and stores, with their secrets in files.
+//! Configuration of webhooks and key-value stores, the sinks other than hook programs. Their secrets are kept
+//! in files.
 
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive, path::PathBuf};
 
@@ -11,17 +12,18 @@ use crate::wire::http::{ClientCertificate, check_tls, header_map, hide_urls, par
 /// The allowed values of `endpoint_timeout_ms`.
 const ENDPOINT_TIMEOUT_MS: RangeInclusive<u64> = 100..=600_000;
 
-/// Somebody who is told by HTTP.
+/// An HTTP endpoint that receives events.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Webhook {
-    /// Where to POST; it may hold a secret, and is not shown.
+    /// The URL to POST to. It may contain a secret, so it is never shown.
     pub url: String,
-    /// What is sent, with placeholders; without it the event as JSON.
+    /// The template of the request body, with placeholders. Without it, the body is the event as JSON.
     pub body: Option<String>,
-    /// File whose first line signs what is sent.
+    /// A file whose first line is the secret with which the body is signed.
     pub secret_file: Option<PathBuf>,
-    /// The CAs that its certificate may come from. The default is the system's CAs and those that browsers trust.
+    /// The CAs that may have issued the endpoint's certificate. The default is the system's CAs and those
+    /// that browsers trust.
     pub ca: Option<PathBuf>,
     /// Headers that are added to each request.
     #[serde(default)]
@@ -38,22 +40,23 @@ impl fmt::Debug for Webhook {
     }
 }
 
-/// A key-value store: either of the two.
+/// A key-value store. Exactly one of `etcd` and `consul` must be set.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Store {
-    /// Members of an etcd cluster.
+    /// The URLs of the members of an etcd cluster.
     #[serde(default)]
     pub etcd: Vec<String>,
-    /// Agents of Consul.
+    /// The URLs of Consul agents.
     #[serde(default)]
     pub consul: Vec<String>,
-    /// Before each key.
-    #[serde(default = "of_orchestrator")]
+    /// The prefix of every key. The default is orchestrator's.
+    #[serde(default = "default_prefix")]
     pub prefix: String,
-    /// File whose first line is NAME:PASSWORD for etcd, a token for Consul.
+    /// A file whose first line is NAME:PASSWORD for etcd, or a token for Consul.
     pub login_file: Option<PathBuf>,
-    /// The CAs that their certificates may come from. The default is the system's CAs and those that browsers trust.
+    /// The CAs that may have issued the endpoints' certificates. The default is the system's CAs and those
+    /// that browsers trust.
     pub ca: Option<PathBuf>,
     /// This node's client certificate.
     pub cert: Option<PathBuf>,
@@ -77,11 +80,11 @@ impl fmt::Debug for Store {
     }
 }
 
-fn of_orchestrator() -> String {
+fn default_prefix() -> String {
     "mysql/master/".to_owned()
 }
 
-/// The files that they name, each with its key.
+/// Returns the paths of the files that webhooks and stores refer to, each with its configuration key.
 pub fn files<'a>(
     webhooks: &'a mut BTreeMap<String, Webhook>,
     stores: &'a mut BTreeMap<String, Store>,
@@ -108,9 +111,9 @@ pub fn files<'a>(
 }
 
 /// Validates webhooks and stores, and refuses every setting or part of a URL that would have no effect. No error quotes a URL.
-pub fn check(config: &Config, place: &Place<'_>) -> Result<(), ConfigError> {
+pub fn check(config: &Config, source: &Place<'_>) -> Result<(), ConfigError> {
     for (name, hook) in &config.webhooks {
-        let wrong = |key: &str, what: String| place.wrong(&format!("webhooks.{name}.{key}"), what);
+        let wrong = |key: &str, what: String| source.wrong(&format!("webhooks.{name}.{key}"), what);
         let url = parse_url(&hook.url).map_err(|what| wrong("url", what))?;
         if hook.ca.is_some() && url.scheme() != "https" {
             return Err(wrong("ca", "is given, but `url` does not begin with https://".into()));
@@ -121,29 +124,29 @@ pub fn check(config: &Config, place: &Place<'_>) -> Result<(), ConfigError> {
         check_headers(hook, &[]).map_err(|what| wrong("headers", what))?;
     }
     for (name, store) in &config.stores {
-        check_store(store).map_err(|what| place.wrong(&format!("stores.{name}"), what))?;
+        check_store(store).map_err(|what| source.wrong(&format!("stores.{name}"), what))?;
     }
     Ok(())
 }
 
 /// Validates the contents of the files that webhooks and stores name, so that a mistake does not first show in a failover.
-pub fn check_files(config: &Config, place: &Place<'_>) -> Result<(), ConfigError> {
+pub fn check_files(config: &Config, source: &Place<'_>) -> Result<(), ConfigError> {
     let check_login = |key: String, file: &Option<PathBuf>| {
         let Some(file) = file else { return Ok(()) };
-        let text = place.read(&key, file)?;
+        let text = source.read(&key, file)?;
         match text.iter().take_while(|byte| **byte != b'\n').any(|byte| *byte == b':') {
             true => Ok(()),
-            false => Err(place.wrong(&key, "names a file whose first line is not NAME:PASSWORD")),
+            false => Err(source.wrong(&key, "names a file whose first line is not NAME:PASSWORD")),
         }
     };
-    let unusable = |key: String, why: String| place.wrong(&key, format!("cannot be used: {why}"));
+    let unusable = |key: String, why: String| source.wrong(&key, format!("cannot be used: {why}"));
     for (name, hook) in &config.webhooks {
         check_login(format!("webhooks.{name}.login_file"), &hook.login_file)?;
         if let Some(file) = &hook.headers_file {
             let key = format!("webhooks.{name}.headers_file");
             let headers =
-                parse_headers(&place.read(&key, file)?).map_err(|why| unusable(key.clone(), why))?;
-            check_headers(hook, &headers).map_err(|what| place.wrong(&key, what))?;
+                parse_headers(&source.read(&key, file)?).map_err(|why| unusable(key.clone(), why))?;
+            check_headers(hook, &headers).map_err(|what| source.wrong(&key, what))?;
         }
         if let Some(ca) = &hook.ca {
             check_tls(Some(ca), None).map_err(|why| unusable(format!("webhooks.{name}.ca"), why))?;
@@ -178,9 +181,9 @@ fn has_login(url: &Url) -> bool {
 }
 
 /// Refuses invalid headers, and those that another header or setting would replace.
-fn check_headers(hook: &Webhook, of_file: &[(String, String)]) -> Result<(), String> {
+fn check_headers(hook: &Webhook, from_file: &[(String, String)]) -> Result<(), String> {
     let headers: Vec<(String, String)> =
-        hook.headers.clone().into_iter().chain(of_file.iter().cloned()).collect();
+        hook.headers.clone().into_iter().chain(from_file.iter().cloned()).collect();
     let map = header_map(&headers).map_err(|why| format!("cannot be used: {why}"))?;
     if map.len() < headers.len() {
         return Err("sets a header that is already set".into());
@@ -204,7 +207,7 @@ fn check_store(store: &Store) -> Result<(), String> {
     }
     let urls = store.etcd.iter().chain(&store.consul).map(|url| parse_url(url));
     let urls: Vec<Url> =
-        urls.collect::<Result<_, _>>().map_err(|what| format!("has an address that is none: each {what}"))?;
+        urls.collect::<Result<_, _>>().map_err(|what| format!("has an invalid address: each {what}"))?;
     if urls.iter().any(|url| url.query().is_some()) {
         return Err("has an address with a `?`, which is not supported; put a token into `login_file`".into());
     }
@@ -218,8 +221,8 @@ fn check_store(store: &Store) -> Result<(), String> {
         return Err("names certificates, but none of its addresses begins with https://".into());
     }
     if store.endpoint_timeout_ms.is_some_and(|timeout| !ENDPOINT_TIMEOUT_MS.contains(&timeout)) {
-        let (least, most) = (ENDPOINT_TIMEOUT_MS.start(), ENDPOINT_TIMEOUT_MS.end());
-        return Err(format!("needs an `endpoint_timeout_ms` of {least} to {most}"));
+        let (min, max) = (ENDPOINT_TIMEOUT_MS.start(), ENDPOINT_TIMEOUT_MS.end());
+        return Err(format!("needs an `endpoint_timeout_ms` of {min} to {max}"));
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Where in the file something stands, and the parser's errors in words that name it. The source line itself is never
-//! shown: a password written there by mistake would be in it.
+//! Builds configuration errors that name the line and the key. The line's text is never shown, because it
+//! could contain a password that was written there by mistake.
 
 use std::path::Path;
 
@@ -52,28 +52,26 @@ const KEYS: [(&str, &[&str]); 10] = [
     ("replication", &["user", "password_file", "password_env"]),
     ("limits", &["client_connections", "client_streams"]),
     ("rights", &["admins", "operators", "viewers", "operators_of", "users_file", "proxy_header", "proxies"]),
-    // By names of your choice.
+    // The keys of these sections are names that the user chooses.
     ("commands", &[]),
     ("webhooks", &[]),
     ("stores", &[]),
 ];
 
-/// A file and its text.
+/// The configuration file's path and text.
 pub struct Place<'a> {
-    /// The file.
     pub file: &'a Path,
-    /// Its text.
     pub text: &'a str,
 }
 
 impl Place<'_> {
-    /// A wrong value of `key` (with its section).
+    /// Returns an error for an invalid value of `key`, which includes its section.
     pub fn wrong(&self, key: &str, what: impl Into<String>) -> ConfigError {
         let (file, line) = (self.file.to_owned(), self.line_of(key));
         ConfigError::Value { file, line, key: key.to_owned(), what: what.into() }
     }
 
-    /// Reads a file that `key` names, as if it had been saved plainly.
+    /// Reads and normalizes the file that `key` refers to.
     pub fn read(&self, key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
         pem::read(path).map_err(|source| ConfigError::File {
             file: self.file.to_owned(),
@@ -84,38 +82,40 @@ impl Place<'_> {
         })
     }
 
-    /// The line a key stands on.
+    /// Returns the number of the line that sets `key`.
     fn line_of(&self, key: &str) -> Option<usize> {
         let (section, name) = key.rsplit_once('.').unwrap_or(("", key));
-        let mut now = String::new();
+        let mut current_section = String::new();
         for (line, number) in self.text.lines().zip(1..) {
             if let Some(header) = header_of(line) {
-                now = header.to_owned();
-            } else if now == section && key_of(line) == Some(name) {
+                current_section = header.to_owned();
+            } else if current_section == section && key_of(line) == Some(name) {
                 return Some(number);
             }
         }
         None
     }
 
-    /// The parser's error.
+    /// Converts a TOML error to an error that names the key.
     pub fn explain(&self, error: &toml::de::Error) -> ConfigError {
         let message = error.message();
-        let at = error.span().map(|span| span.start.min(self.text.len()));
-        let line = at.map(|at| self.text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1);
+        let offset = error.span().map(|span| span.start.min(self.text.len()));
+        let line =
+            offset.map(|offset| self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1);
         let mut section = line.map(|line| self.section_at(line)).unwrap_or_default();
         let file = self.file.to_owned();
         let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
-        // A header that is no section is itself the unknown key.
+        // For an unknown section, the header itself is the unknown key.
         if message.starts_with("unknown field") && quoted.first() == Some(&section.as_str()) {
             section.clear();
         }
-        let full = |key: &str| if section.is_empty() { key.to_owned() } else { format!("{section}.{key}") };
+        let qualified =
+            |key: &str| if section.is_empty() { key.to_owned() } else { format!("{section}.{key}") };
         if message.starts_with("unknown field")
             && let Some(key) = quoted.first()
         {
             let hint = hint(&section, key);
-            return ConfigError::UnknownKey { file, line, key: full(key), hint };
+            return ConfigError::UnknownKey { file, line, key: qualified(key), hint };
         }
         if message.starts_with("missing field")
             && let Some(key) = quoted.first()
@@ -128,21 +128,21 @@ impl Place<'_> {
             return ConfigError::Value {
                 file,
                 line: line.filter(|_| !section.is_empty()),
-                key: full(key),
+                key: qualified(key),
                 what,
             };
         }
         match line.and_then(|line| self.text.lines().nth(line - 1)).and_then(key_of) {
             Some(key) if message.starts_with("invalid type") || message.starts_with("invalid value") => {
-                ConfigError::Value { file, line, key: full(key), what: typed(message) }
+                ConfigError::Value { file, line, key: qualified(key), what: typed(message) }
             }
             Some(key) if message.starts_with("unknown variant") => {
                 let allowed: Vec<&str> = quoted.iter().skip(1).copied().collect();
                 let what = format!("must be one of {}", allowed.join(", "));
-                ConfigError::Value { file, line, key: full(key), what }
+                ConfigError::Value { file, line, key: qualified(key), what }
             }
             Some(key) if message.contains("is not an address") => {
-                ConfigError::Value { file, line, key: full(key), what: format!("is wrong: {message}") }
+                ConfigError::Value { file, line, key: qualified(key), what: format!("is wrong: {message}") }
             }
             _ => ConfigError::Syntax { file, line, what: message.lines().collect::<Vec<_>>().join(", ") },
         }
@@ -162,42 +162,48 @@ fn key_of(line: &str) -> Option<&str> {
     line.split_once('=').map(|(key, _)| key.trim()).filter(|key| !key.is_empty() && !key.starts_with('#'))
 }
 
-/// `invalid type: string "5", expected u64` without the value.
+/// Rewords a message such as `invalid type: string "5", expected u64` so that it omits the value.
 fn typed(message: &str) -> String {
     let expected = message.rsplit_once("expected ").map_or(message, |(_, expected)| expected);
     let found =
         message.split(": ").nth(1).and_then(|rest| rest.split([' ', ',']).next()).unwrap_or("something else");
     let expected = match expected {
         "u64" | "u32" | "u16" | "usize" => "a whole number",
-        "path string" | "a string" => "a text in quotes",
+        "path string" | "a string" => "a quoted string",
         "a boolean" => "true or false",
         other => other,
     };
     format!("must be {expected}, not a {found}")
 }
 
-/// What may be meant by a key that is none, and what is allowed there.
+/// Returns a hint for an unknown key: a likely correction, or the keys that the section allows.
 fn hint(section: &str, key: &str) -> String {
     if key.contains("password") {
-        return "no password is written into this file: name a file with `password_file`, or an environment \
-                variable with `password_env`"
+        return "passwords cannot be stored in this file: use `password_file` to name a file, or \
+             `password_env` to name an environment variable"
             .into();
     }
-    let here = KEYS.iter().find(|(name, _)| *name == section).map(|(_, keys)| *keys).unwrap_or_default();
+    let allowed = KEYS.iter().find(|(name, _)| *name == section).map(|(_, keys)| *keys).unwrap_or_default();
     let elsewhere = KEYS.iter().find(|(name, keys)| *name != section && keys.contains(&key));
-    let close = near(key, here.iter().map(|k| (*k).to_owned()));
-    if !close.is_empty() {
-        return format!("did you mean `{}`? (allowed here: {})", close.join("`, `"), here.join(", "));
+    let suggestions = near(key, allowed.iter().map(|k| (*k).to_owned()));
+    if !suggestions.is_empty() {
+        return format!(
+            "did you mean `{}`? (allowed here: {})",
+            suggestions.join("`, `"),
+            allowed.join(", ")
+        );
     }
     if let Some((other, _)) = elsewhere {
         let other =
             if other.is_empty() { "above the first section".into() } else { format!("in `[{other}]`") };
-        return format!("it belongs {other} (allowed here: {})", here.join(", "));
+        return format!("it belongs {other} (allowed here: {})", allowed.join(", "));
     }
     if is_policy(key) {
-        return format!("it is policy, the same on all nodes: `quorate policy set {key}=...`");
+        return format!(
+            "this is a policy key, shared by all nodes: set it with `quorate policy set {key}=...`"
+        );
     }
-    match here {
+    match allowed {
         [] => format!("the sections are {}", sections().join(", ")),
         keys => format!("allowed here: {}", keys.join(", ")),
     }

@@ -1,29 +1,30 @@
-//! Text and PEM files as people save them: with a byte-order mark, as UTF-16, with zeros at the end (MySQL's own `ca.pem`), with all
-//! lines in one; and several of these in one file, one after the other.
+//! Tolerant reading of text and PEM files. It accepts a byte-order mark, UTF-16, trailing NUL bytes (as in
+//! MySQL's own `ca.pem`), PEM blocks that have lost their line breaks, and concatenations of such files.
 
 use std::{fs, io, path::Path};
 
-/// The file's text, as if it had been saved plainly.
+/// Reads a file and normalizes its content with [`plain`].
 pub fn read(file: &Path) -> io::Result<Vec<u8>> {
     fs::read(file).map(plain)
 }
 
-/// Without what some editors and programs put around a text or between its letters.
+/// Converts UTF-16 to UTF-8, removes byte-order marks and trailing NUL bytes, and restores the line breaks of
+/// PEM blocks.
 pub fn plain(bytes: Vec<u8>) -> Vec<u8> {
-    let wide = |of: fn([u8; 2]) -> u16| {
+    let from_utf16 = |to_unit: fn([u8; 2]) -> u16| {
         let (pairs, _) = bytes[2..].as_chunks::<2>();
-        String::from_utf16_lossy(&pairs.iter().map(|pair| of(*pair)).collect::<Vec<_>>()).into_bytes()
+        String::from_utf16_lossy(&pairs.iter().map(|pair| to_unit(*pair)).collect::<Vec<_>>()).into_bytes()
     };
     let text = match bytes[..] {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
+        [0xff, 0xfe, ..] => from_utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => from_utf16(u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, ..] => bytes[3..].to_vec(),
         _ => bytes,
     };
     let end = text.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     match std::str::from_utf8(&text[..end]) {
         Ok(text) if text.contains(BEGIN) => {
-            // What stood at the start or the end of each of several files.
+            // Concatenated files leave these characters in the middle of the text.
             let text = text.replace(['\0', '\u{feff}'], "");
             if text.lines().any(is_crowded) { in_lines(&text) } else { text }.into_bytes()
         }
@@ -34,8 +35,8 @@ pub fn plain(bytes: Vec<u8>) -> Vec<u8> {
 const MARK: &str = "-----";
 const BEGIN: &str = "-----BEGIN ";
 
-/// A line that holds more than the beginning of a PEM block: a copy through a form or a variable has lost its line ends, or the
-/// file before it had none at its end.
+/// Returns whether a line contains a PEM `BEGIN` marker and other text. That happens when a copy through a
+/// form or a variable loses its line breaks, or when a preceding file has no final newline.
 fn is_crowded(line: &str) -> bool {
     line.split_once(BEGIN).is_some_and(|(before, rest)| {
         let after = rest.split_once(MARK).map_or("", |(_, after)| after);
@@ -43,7 +44,7 @@ fn is_crowded(line: &str) -> bool {
     })
 }
 
-/// The marks of each block, and what stands between them, in lines of their own.
+/// Puts each PEM marker, and each piece of text between markers, on its own line.
 fn in_lines(text: &str) -> String {
     let text = text.replace("\\r", "").replace("\\n", "\n");
     let mut lines = String::new();
@@ -61,14 +62,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_read_whatever_stands_around_it() {
+    fn byte_order_marks_utf16_and_trailing_nul_are_normalized() {
         let text = "-----BEGIN X-----\n";
-        let wide = |of: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(of).collect::<Vec<u8>>();
+        let utf16 =
+            |to_bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
         for saved in [
             text.as_bytes().to_vec(),
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
-            [b"\xff\xfe", &wide(u16::to_le_bytes)[..]].concat(),
-            [b"\xfe\xff", &wide(u16::to_be_bytes)[..]].concat(),
+            [b"\xff\xfe", &utf16(u16::to_le_bytes)[..]].concat(),
+            [b"\xfe\xff", &utf16(u16::to_be_bytes)[..]].concat(),
             [text.as_bytes(), b"\0"].concat(),
         ] {
             assert_eq!(plain(saved), text.as_bytes());
@@ -77,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn several_files_in_one_are_read_as_each_of_them() {
+    fn concatenated_files_are_normalized() {
         let one = "-----BEGIN X-----\nAAAA\n-----END X-----\n";
         for saved in [
             format!("{one}\0{one}"),
@@ -89,14 +91,14 @@ mod tests {
     }
 
     #[test]
-    fn a_block_without_line_ends_gets_them_back() {
-        let right = "-----BEGIN X-----\nAAAA\nBB==\n-----END X-----\n";
+    fn missing_line_breaks_are_restored() {
+        let expected = "-----BEGIN X-----\nAAAA\nBB==\n-----END X-----\n";
         for saved in [
             "-----BEGIN X----- AAAA BB== -----END X-----",
             "-----BEGIN X-----\\nAAAA\\nBB==\\n-----END X-----\\n",
         ] {
-            assert_eq!(plain(saved.into()), right.as_bytes(), "{saved}");
+            assert_eq!(plain(saved.into()), expected.as_bytes(), "{saved}");
         }
-        assert_eq!(plain(right.into()), right.as_bytes());
+        assert_eq!(plain(expected.into()), expected.as_bytes());
     }
 }

@@ -46,7 +46,7 @@ impl Secrets {
         self.0.extend(alphanumeric_runs(body).filter(|word| word.len() >= KEY_MIN).map(str::to_owned));
     }
 
-    /// Returns the text without these secrets, and with its URLs [cut down](hide_urls).
+    /// Returns the text without these secrets, and with its URLs [reduced to their hosts](hide_urls).
     pub fn redact(&self, text: &str) -> String {
         let mut secrets: Vec<&str> = self.0.iter().map(String::as_str).collect();
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
