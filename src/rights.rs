@@ -1,7 +1,8 @@
-//! Who may do what through the ports for clients. Here it is judged, by names and rules; who asks is found out by `api`.
+//! Authorization on the client port and the HTTP port: maps a caller's name to a role. The `api` module
+//! authenticates the caller.
 //!
-//! Nobody has fewer rights than before somebody wrote a rule: without one, the client port lets everybody do everything, as it
-//! always did. The HTTP port never lets anybody change something who has no name.
+//! If no roles are configured, every caller on the client port is an admin, and so is every authenticated
+//! caller on the HTTP port. Unauthenticated HTTP callers can then at most read.
 
 pub mod accounts;
 mod shared;
@@ -12,19 +13,18 @@ use std::{collections::BTreeMap, path::PathBuf};
 pub use self::shared::{ActiveRules, SharedRules};
 use crate::proto::Effect;
 
-/// What somebody may do; each includes those before it.
+/// A role. Each includes the permissions of those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Read everything.
+    /// May read everything.
     Viewer,
-    /// Act on clusters.
+    /// May operate on clusters.
     Operator,
-    /// Change the group of nodes, its policy, and which clusters it has.
+    /// May change the group's nodes and policy, and add or forget clusters.
     Admin,
 }
 
 impl Role {
-    /// In words.
     pub fn name(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -52,21 +52,22 @@ impl Role {
     }
 }
 
-/// A name, and what vouches for it.
+/// An authenticated caller's name, by method of authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Name {
-    /// The first name in a certificate of the clients' authority.
+    /// The first name in a client certificate issued by the client CA.
     Certificate(String),
-    /// Of the file of users, with the right password.
+    /// A user from the users file who gave the right password.
     User(String),
-    /// By the word of a trusted proxy.
+    /// A user name passed by a trusted reverse proxy.
     Proxied(String),
-    /// An account of this host, whose process holds the other end of a connection over loopback.
+    /// The account on this host that owns the other end of a loopback connection.
     Account(String),
 }
 
 impl Name {
-    /// As rules have it: an account of this host is nobody's certificate.
+    /// Returns the name as it is written in role lists. A local account has the prefix `local:`, so that it
+    /// cannot be confused with a user or a certificate.
     pub fn text(&self) -> String {
         match self {
             Self::Certificate(name) | Self::User(name) | Self::Proxied(name) => name.clone(),
@@ -74,7 +75,7 @@ impl Name {
         }
     }
 
-    /// With what vouches for it, for the audit trail.
+    /// Returns the name with its method of authentication, for the audit log.
     pub fn vouched(&self) -> String {
         match self {
             Self::Certificate(name) => format!("certificate of {name}"),
@@ -85,19 +86,20 @@ impl Name {
     }
 }
 
-/// The port that somebody asks at.
+/// The port on which a request arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Port {
     /// gRPC and the command line.
     Client,
-    /// Browsers, scripts, load balancers; `open` where it has no certificates.
+    /// Browsers, scripts and load balancers.
     Http {
-        /// Whether whoever reaches the client port may read there.
+        /// Whether the client port has no TLS. Anyone could read through that port, so unauthenticated reads
+        /// are allowed here too.
         open: bool,
     },
 }
 
-/// The rules of a node's file.
+/// The `[rights]` section of a node's configuration.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
     /// Names that may do everything.
@@ -106,21 +108,21 @@ pub struct Rules {
     pub operators: Vec<String>,
     /// Names that may read.
     pub viewers: Vec<String>,
-    /// Names that may act on some clusters, by alias or id; `*` at the end stands for any rest.
+    /// Names that may act on some clusters, keyed by alias or id. A trailing `*` matches any suffix.
     pub operators_of: BTreeMap<String, Vec<String>>,
-    /// Names with hashed passwords.
+    /// The file of user names and password hashes.
     pub users_file: Option<PathBuf>,
-    /// Header in which a proxy says whom it let in, in lower case.
+    /// The header in which a reverse proxy passes the user name, in lower case.
     pub proxy_header: Option<String>,
-    /// Whose word is taken for it: addresses, and names of certificates.
+    /// The proxies that are trusted to set that header, as IP addresses or certificate names.
     pub proxies: Vec<String>,
 }
 
-/// In a list: everybody, with or without a name.
+/// The entry of a role list that matches every caller, authenticated or not.
 const ANYBODY: &str = "*";
 
 impl Rules {
-    /// Whether somebody wrote a rule.
+    /// Returns whether any role is assigned.
     pub fn are_set(&self) -> bool {
         !(self.admins.is_empty()
             && self.operators.is_empty()
@@ -128,14 +130,14 @@ impl Rules {
             && self.operators_of.is_empty())
     }
 
-    /// Returns whether a rule lists this very name. `*` does not count.
+    /// Returns whether a role list contains exactly this name. `*` does not count.
     pub fn lists(&self, name: &Name) -> bool {
         let lists =
             [&self.admins, &self.operators, &self.viewers].into_iter().chain(self.operators_of.values());
         lists.flatten().any(|listed| *listed == name.text())
     }
 
-    /// What somebody may do who asks at this port.
+    /// Returns the permissions of a caller on this port. `name` is `None` for an unauthenticated caller.
     pub fn grant(&self, port: Port, name: Option<Name>) -> Grant {
         if !self.are_set() {
             let role = match (port, &name) {
@@ -145,39 +147,43 @@ impl Rules {
             return Grant { role, name, clusters: Vec::new() };
         }
         let text = name.as_ref().map(Name::text);
-        let has = |names: &[String]| names.iter().any(|n| n == ANYBODY || Some(n) == text.as_ref());
+        let includes_caller =
+            |names: &[String]| names.iter().any(|n| n == ANYBODY || Some(n) == text.as_ref());
         let lists =
             [(&self.admins, Role::Admin), (&self.operators, Role::Operator), (&self.viewers, Role::Viewer)];
-        let clusters: Vec<String> =
-            self.operators_of.iter().filter(|(_, names)| has(names)).map(|(of, _)| of.clone()).collect();
-        let role = lists.into_iter().find(|(names, _)| has(names)).map(|(_, role)| role);
+        let clusters: Vec<String> = self
+            .operators_of
+            .iter()
+            .filter(|(_, names)| includes_caller(names))
+            .map(|(pattern, _)| pattern.clone())
+            .collect();
+        let role = lists.into_iter().find(|(names, _)| includes_caller(names)).map(|(_, role)| role);
         let role = role.or((!clusters.is_empty()).then_some(Role::Viewer));
         Grant { name, role, clusters }
     }
 }
 
-/// What somebody may do.
+/// A caller's permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// Who it is, as far as is known.
+    /// The caller's name; `None` if unauthenticated.
     pub name: Option<Name>,
-    /// On every cluster; nothing without one.
+    /// The caller's role on all clusters; `None` allows nothing.
     pub role: Option<Role>,
-    /// Patterns of clusters on which they are an operator besides.
+    /// Patterns of the clusters on which the caller is also an operator.
     pub clusters: Vec<String>,
 }
 
-/// A cluster as rules may name it.
+/// The names by which a rule can match a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named {
-    /// Id.
     pub id: String,
-    /// Alias.
     pub alias: Option<String>,
 }
 
 impl Grant {
-    /// Whether it is enough for what takes this role, on any cluster at least.
+    /// Checks that the caller has the role `needed` on at least one cluster. The error is a message for the
+    /// caller.
     pub fn may(&self, needed: Role) -> Result<(), String> {
         let somewhere = needed == Role::Operator && !self.clusters.is_empty();
         match self.role >= Some(needed) || somewhere {
@@ -186,33 +192,40 @@ impl Grant {
         }
     }
 
-    /// Whether they may act on these clusters; on none named is on all.
+    /// Checks that the caller may operate on all these clusters. An empty list means a request that affects
+    /// every cluster.
     pub fn may_act_on(&self, clusters: &[Named]) -> Result<(), String> {
         if self.role >= Some(Role::Operator) {
             return Ok(());
         }
-        let mine = |cluster: &Named| {
+        let is_allowed = |cluster: &Named| {
             let names = [Some(&cluster.id), cluster.alias.as_ref()];
-            self.clusters.iter().any(|of| names.into_iter().flatten().any(|name| fits(of, name)))
+            self.clusters.iter().any(|pattern| names.into_iter().flatten().any(|name| fits(pattern, name)))
         };
-        match clusters.iter().find(|cluster| !mine(cluster)) {
+        match clusters.iter().find(|cluster| !is_allowed(cluster)) {
             None if !clusters.is_empty() => Ok(()),
-            None => Err(format!("{}; this concerns more than single clusters", self.lacks(Role::Operator))),
-            Some(foreign) => {
-                let foreign = foreign.alias.as_ref().unwrap_or(&foreign.id);
-                Err(format!("{}, and {foreign} is none of them", self.lacks(Role::Operator)))
+            None => Err(format!(
+                "{}; this request is not limited to specific clusters",
+                self.lacks(Role::Operator)
+            )),
+            Some(denied) => {
+                let denied = denied.alias.as_ref().unwrap_or(&denied.id);
+                Err(format!("{}; this request affects {denied}", self.lacks(Role::Operator)))
             }
         }
     }
 
     fn lacks(&self, needed: Role) -> String {
-        let who = self.name.as_ref().map_or("somebody without a name".to_owned(), Name::text);
-        let is = match (self.role, self.clusters.as_slice()) {
-            (None, []) => "may do nothing here".to_owned(),
-            (role, []) => format!("is {}", role.map_or("nobody", Role::name)),
-            (_, clusters) => format!("is operator of {} only", clusters.join(", ")),
+        let caller = self.name.as_ref().map_or("an unauthenticated caller".to_owned(), Name::text);
+        let has = match (self.role, self.clusters.as_slice()) {
+            (None, []) => "has no role".to_owned(),
+            (role, []) => format!("has the role {}", role.map_or("none", Role::name)),
+            (_, clusters) => format!("is an operator only of {}", clusters.join(", ")),
         };
-        format!("it takes the role {}; {who} {is} (section `rights` of the node's file)", needed.name())
+        format!(
+            "this requires the role {}, but {caller} {has} (see `[rights]` in the node's configuration)",
+            needed.name()
+        )
     }
 }
 

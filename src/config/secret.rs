@@ -1,20 +1,19 @@
-//! Passwords: loaded once, shown never.
+//! Loading of passwords, and a type that keeps them out of all output.
 
 use std::{fmt, path::PathBuf};
 
 use super::{ConfigError, Place};
 
-/// A password. Its text comes out only by [`Secret::reveal`]; it cannot be printed, formatted or serialised.
+/// A password. Only [`Secret::reveal`] returns its text. Formatting and serialization produce `***`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// A secret from its text.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text, for the one place that needs it.
+    /// Returns the password itself.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -38,10 +37,10 @@ impl serde::Serialize for Secret {
     }
 }
 
-/// Reads a password from the file or the environment variable that `section` names: exactly one of them. Blanks and empty lines
-/// around it are how it was saved, and no part of it.
+/// Reads a password from the file or the environment variable configured in `section`. Exactly one of them
+/// must be set. Surrounding whitespace and empty lines are not part of the password.
 pub(super) fn load(
-    place: &Place<'_>,
+    source: &Place<'_>,
     section: &str,
     file: &Option<PathBuf>,
     variable: &Option<String>,
@@ -49,28 +48,28 @@ pub(super) fn load(
     let (file_key, env_key) = (format!("{section}.password_file"), format!("{section}.password_env"));
     let (key, text) = match (file, variable) {
         (Some(path), None) => {
-            let bytes = place.read(&file_key, path)?;
+            let bytes = source.read(&file_key, path)?;
             let text = String::from_utf8(bytes)
-                .map_err(|_| place.wrong(&file_key, "names a file that is no UTF-8 text"))?;
+                .map_err(|_| source.wrong(&file_key, "names a file that is not valid UTF-8"))?;
             let first =
                 text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default().to_owned();
             (file_key, first)
         }
-        // The name is not repeated: who mistakes this key puts the password itself here.
+        // The error omits the variable's name, because a user may have put the password itself in this key.
         (None, Some(name)) => {
-            let what = "names an environment variable that is not set, or is no UTF-8 text";
-            let text = std::env::var(name).map_err(|_| place.wrong(&env_key, what))?;
+            let what = "names an environment variable that is not set or not valid UTF-8";
+            let text = std::env::var(name).map_err(|_| source.wrong(&env_key, what))?;
             (env_key, text.trim().to_owned())
         }
         (Some(_), Some(_)) => {
-            return Err(place.wrong(&env_key, "is given, and so is `password_file`; give one of them"));
+            return Err(source.wrong(&env_key, "and `password_file` are both set; set only one of them"));
         }
         (None, None) => {
-            return Err(place.wrong(&file_key, "is missing; give it, or `password_env`"));
+            return Err(source.wrong(&file_key, "is missing; set it or `password_env`"));
         }
     };
     match text.is_empty() {
-        true => Err(place.wrong(&key, "names an empty password")),
+        true => Err(source.wrong(&key, "names an empty password")),
         false => Ok(Secret::new(text)),
     }
 }
@@ -85,13 +84,13 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("password");
         std::fs::write(&file, bytes).expect("written");
-        let place = Place { file: Path::new("quorate.toml"), text: "" };
-        let read = load(&place, "servers", &Some(file), &None);
+        let source = Place { file: Path::new("quorate.toml"), text: "" };
+        let read = load(&source, "servers", &Some(file), &None);
         read.map(|secret| secret.reveal().to_owned()).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn a_password_is_read_however_it_was_saved() {
+    fn password_files_are_read_regardless_of_encoding_and_whitespace() {
         let wide: Vec<u8> = "\u{feff}s3cret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [
             &b"s3cret"[..],

@@ -1,5 +1,6 @@
-//! Which account of this host holds the other end of a connection over loopback, by what the kernel tells
-//! (`/proc/net/tcp`, proc(5)). So whoever is logged in here, or came by an SSH tunnel, has a name without any setting.
+//! Finds the local account that owns the other end of a loopback connection, from `/proc/net/tcp` (see
+//! proc(5)). A user who is logged in on this host, or connects through an SSH tunnel, is thereby
+//! authenticated without any configuration.
 
 use std::{
     fs,
@@ -7,8 +8,8 @@ use std::{
     os::unix::fs::MetadataExt as _,
 };
 
-/// The user ids of people: `UID_MIN` to `UID_MAX` of login.defs(5), and the range of systemd-homed that follows it. systemd's
-/// dynamic users (61184 to 65519) and `nobody` lie above.
+/// The user ids of human users: `UID_MIN` to `UID_MAX` of login.defs(5), and the range of systemd-homed that
+/// follows it. systemd's dynamic users (61184 to 65519) and `nobody` are above this range.
 const PEOPLE: std::ops::RangeInclusive<u32> = 1_000..=60_513;
 
 /// An account of this host.
@@ -42,7 +43,7 @@ fn plain(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// The owner of the socket that is bound to `from` and connected to `to`.
+/// Returns the user id that owns the socket bound to `from` and connected to `to`.
 fn owner(table: &str, from: SocketAddr, to: SocketAddr) -> Option<u32> {
     let row = |line: &str| {
         let mut cells = line.split_whitespace().skip(1);
@@ -55,7 +56,8 @@ fn owner(table: &str, from: SocketAddr, to: SocketAddr) -> Option<u32> {
     table.lines().skip(1).find_map(row)
 }
 
-/// `0100007F:1C85`: words of four bytes as this machine has them in memory, then the port.
+/// Parses an address such as `0100007F:1C85`: 32-bit words in native byte order, then the port, all in
+/// hexadecimal.
 fn socket(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.split_once(':')?;
     let word = |n: usize| u32::from_str_radix(address.get(n * 8..n * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn services_are_told_from_people() {
+    fn service_accounts_are_distinguished_from_human_users() {
         let passwd = "root:x:0:0:root:/root:/bin/bash\nanna:x:1000:1000::/home/anna:/bin/sh\n\
                       exporter:x:1002:1002::/:/usr/sbin/nologin\nquorate:x:998:998::/:/usr/sbin/nologin\n";
         for (uid, name, is_system) in [

@@ -8,7 +8,7 @@ use super::{Rules, users::Users};
 #[derive(Clone)]
 pub struct SharedRules(Arc<RwLock<Arc<ActiveRules>>>);
 
-/// One version of the rules. A request is judged by one version from start to end.
+/// One version of the rules. A request is authorized against one version from start to end.
 pub struct ActiveRules {
     /// The roles and the trusted proxies.
     pub rules: Rules,

@@ -1,4 +1,4 @@
-//! Who has which role by which rules, and on which clusters.
+//! Tests of the roles that rules grant, and on which clusters.
 
 use super::*;
 
@@ -23,7 +23,7 @@ const HTTP: Port = Port::Http { open: true };
 const HTTPS: Port = Port::Http { open: false };
 
 #[test]
-fn without_rules_the_client_port_is_open_and_http_wants_a_name_for_changes() {
+fn without_rules_the_client_port_is_open_and_http_changes_need_authentication() {
     let anna = || Some(Name::Certificate("anna".into()));
     let root = || Some(Name::Account("root".into()));
     for (port, name, expected) in [
@@ -39,13 +39,13 @@ fn without_rules_the_client_port_is_open_and_http_wants_a_name_for_changes() {
 }
 
 #[test]
-fn with_rules_each_has_what_is_written_at_every_port() {
+fn configured_roles_apply_on_every_port() {
     let certificate = |name: &str| Some(Name::Certificate(name.into()));
     for (name, expected, clusters) in [
         (certificate("anna"), Some(Role::Admin), 0),
         (Some(Name::User("anna".into())), Some(Role::Admin), 0),
         (Some(Name::Proxied("anna".into())), Some(Role::Admin), 0),
-        // Whoever may make accounts on this host does not become somebody else by it.
+        // Creating a local account with an admin's name must not grant that admin's role.
         (Some(Name::Account("anna".into())), None, 0),
         (Some(Name::Account("root".into())), Some(Role::Admin), 0),
         (certificate("bert"), Some(Role::Operator), 1),
@@ -68,24 +68,22 @@ fn with_rules_each_has_what_is_written_at_every_port() {
 fn an_operator_of_some_clusters_acts_on_those_only() {
     let deploy = rules().grant(HTTP, Some(Name::Certificate("deploy".into())));
     let cluster = |id: &str, alias: Option<&str>| Named { id: id.into(), alias: alias.map(str::to_owned) };
-    let judged = |clusters: &[Named]| {
-        deploy.may_act_on(clusters).map_err(|why| why.split(';').nth(1).map(str::to_owned))
-    };
+    let check = |clusters: &[Named]| deploy.may_act_on(clusters);
     assert_eq!(deploy.may(Role::Operator), Ok(()));
-    assert!(deploy.may(Role::Admin).unwrap_err().contains("deploy is operator of c7, shop-* only"));
-    assert_eq!(judged(&[cluster("c1", Some("shop-eu"))]), Ok(()));
-    assert_eq!(judged(&[cluster("c7", Some("orders")), cluster("c1", Some("shop-eu"))]), Ok(()));
-    for foreign in
+    assert!(deploy.may(Role::Admin).unwrap_err().contains("deploy is an operator only of c7, shop-*"));
+    assert_eq!(check(&[cluster("c1", Some("shop-eu"))]), Ok(()));
+    assert_eq!(check(&[cluster("c7", Some("orders")), cluster("c1", Some("shop-eu"))]), Ok(()));
+    for denied in
         [vec![], vec![cluster("c1", Some("orders"))], vec![cluster("c7", None), cluster("c8", None)]]
     {
-        assert!(judged(&foreign).is_err(), "{foreign:?}");
+        assert!(check(&denied).is_err(), "{denied:?}");
     }
     let bert = rules().grant(HTTP, Some(Name::Certificate("bert".into())));
     assert_eq!(bert.may_act_on(&[]), Ok(()));
 }
 
 #[test]
-fn what_is_new_takes_an_operator() {
+fn methods_need_their_role_and_unknown_ones_need_operator() {
     for (path, expected) in [
         ("/quorate.v1.Topology/ListClusters", Role::Viewer),
         ("/quorate.v1.Events/WatchEvents", Role::Viewer),

@@ -1,4 +1,4 @@
-//! The file of users: one `NAME:HASH` a line, hashed as `openssl passwd -6` does it (SHA-512 crypt).
+//! The users file: one `NAME:HASH` per line, hashed with SHA-512 crypt (`openssl passwd -6`).
 
 use std::{
     collections::HashMap,
@@ -11,10 +11,10 @@ use std::{
 use sha_crypt::{ROUNDS_DEFAULT, Sha512Params, sha512_crypt_b64};
 use sha2::{Digest as _, Sha256};
 
-/// Names with their hashes.
+/// Password hashes by user name.
 type Hashes = HashMap<String, String>;
 
-/// The users of one file, which is read again whenever it has changed.
+/// The users of one file, which is reloaded whenever it changes.
 pub struct Users {
     file: PathBuf,
     known: Mutex<Known>,
@@ -24,42 +24,42 @@ pub struct Users {
 struct Known {
     stamp: Option<(SystemTime, u64)>,
     hashes: Hashes,
-    /// Digests of names, hashes and passwords that were right: the slow comparison is made once.
+    /// For each user, a digest of the hash and the last correct password, so that the slow hash is computed
+    /// only once.
     right: HashMap<String, [u8; 32]>,
 }
 
 impl Users {
-    /// Of this file.
     pub fn new(file: PathBuf) -> Self {
         Self { file, known: Mutex::default() }
     }
 
-    /// Whether this is that user's password, where that is known without the slow comparison.
+    /// Checks a password against the cache. Returns `None` if [`Users::compare`] is needed to decide.
     pub fn remembers(&self, name: &str, password: &str) -> io::Result<Option<bool>> {
-        let known = self.known()?;
-        let Some(hash) = known.hashes.get(name) else { return Ok(Some(false)) };
-        Ok((known.right.get(name) == Some(&digest(hash, password))).then_some(true))
+        let cache = self.known()?;
+        let Some(hash) = cache.hashes.get(name) else { return Ok(Some(false)) };
+        Ok((cache.right.get(name) == Some(&digest(hash, password))).then_some(true))
     }
 
-    /// Whether this is that user's password. It takes milliseconds.
+    /// Checks a password by computing its hash, which takes milliseconds.
     pub fn compare(&self, name: &str, password: &str) -> io::Result<bool> {
         let Some(hash) = self.known()?.hashes.get(name).cloned() else { return Ok(false) };
-        let right = fits(&hash, password);
-        if right {
+        let is_correct = fits(&hash, password);
+        if is_correct {
             self.known()?.right.insert(name.to_owned(), digest(&hash, password));
         }
-        Ok(right)
+        Ok(is_correct)
     }
 
-    /// The file as it is now.
+    /// Locks the cache, after reloading the file if it has changed.
     fn known(&self) -> io::Result<MutexGuard<'_, Known>> {
         let metadata = fs::metadata(&self.file)?;
         let stamp = Some((metadata.modified()?, metadata.len()));
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.stamp != stamp {
-            *known = Known { stamp, hashes: read(&self.file)?, right: HashMap::new() };
+        let mut cache = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.stamp != stamp {
+            *cache = Known { stamp, hashes: read(&self.file)?, right: HashMap::new() };
         }
-        Ok(known)
+        Ok(cache)
     }
 }
 
@@ -67,7 +67,7 @@ fn digest(hash: &str, password: &str) -> [u8; 32] {
     Sha256::new().chain_update(hash).chain_update([0]).chain_update(password).finalize().into()
 }
 
-/// Reads the file; the error names the line, never what stands there.
+/// Reads the file. An error gives the line number but never the line's content.
 pub fn read(file: &Path) -> io::Result<Hashes> {
     parse(&fs::read_to_string(file)?).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
 }
@@ -81,18 +81,16 @@ fn parse(text: &str) -> Result<Hashes, String> {
         }
         let parts = line.split_once(':').filter(|(name, hash)| !name.is_empty() && split(hash).is_some());
         let Some((name, hash)) = parts else {
-            return Err(format!(
-                "line {number} is not NAME:HASH, with a hash as `openssl passwd -6` makes it"
-            ));
+            return Err(format!("line {number} is not NAME:HASH with a hash from `openssl passwd -6`"));
         };
         if hashes.insert(name.to_owned(), hash.to_owned()).is_some() {
-            return Err(format!("line {number} names somebody who was named before"));
+            return Err(format!("line {number} repeats a user name"));
         }
     }
     Ok(hashes)
 }
 
-/// Rounds, salt and result of `$6$[rounds=N$]SALT$RESULT`.
+/// Splits `$6$[rounds=N$]SALT$RESULT` into rounds, salt and result.
 fn split(hash: &str) -> Option<(usize, &str, &str)> {
     let rest = hash.strip_prefix("$6$")?;
     let (rounds, rest) = match rest.strip_prefix("rounds=") {
@@ -105,9 +103,9 @@ fn split(hash: &str) -> Option<(usize, &str, &str)> {
 
 fn fits(hash: &str, password: &str) -> bool {
     let Some((rounds, salt, result)) = split(hash) else { return false };
-    let made = Sha512Params::new(rounds)
+    let computed = Sha512Params::new(rounds)
         .and_then(|params| sha512_crypt_b64(password.as_bytes(), salt.as_bytes(), &params));
-    made.is_ok_and(|made| made == result)
+    computed.is_ok_and(|computed| computed == result)
 }
 
 #[cfg(test)]
@@ -119,7 +117,7 @@ mod tests {
         "$6$saltsalt$TVLlQcbpFVof5W3Yz4DTP6gRstiNuHwwTt6GLc1E5n0U0aDehy0S5knV8wiOQSpT0Y77vwPZN.Pq.H91p5hVO1";
 
     #[test]
-    fn a_password_fits_the_hash_that_openssl_made() {
+    fn passwords_are_verified_against_an_openssl_hash() {
         assert!(fits(HASH, "secret"));
         assert!(!fits(HASH, "Secret"));
         assert!(!fits(HASH, ""));
