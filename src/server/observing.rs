@@ -1,5 +1,5 @@
-//! While recoveries are only observed: the node that leads records what it would have done, and what somebody else did then. It
-//! changes no server.
+//! Observe mode: the leader records the failover that it would have performed, and what another tool did
+//! instead. It changes no server.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,30 +24,33 @@ use crate::{
     },
 };
 
-/// How often servers are looked at while something is open.
+/// Polling interval while a failure is being observed.
 const EVERY: Duration = Duration::from_millis(250);
-/// And while nothing is: whatever begins is an entry of the log.
+/// Polling interval otherwise. It can be long, because every failure begins with a log entry.
 const CALM: Duration = Duration::from_secs(5);
 
-/// Records for as long as it is waited for. `always`: whatever the switches say.
+/// Records observations until the future is dropped. With `always`, all clusters are observed, whatever their
+/// recovery settings.
 pub async fn observe(node: Arc<dyn Backend>, always: bool) {
     let mut applied = node.applied();
     loop {
-        let leads = *node.leader().borrow() == Some(node.node_id());
-        let clusters = if leads { look(node.as_ref(), |state| at_hand(state, always)) } else { Vec::new() };
-        let pause = if clusters.is_empty() { CALM } else { EVERY };
+        let is_leader = *node.leader().borrow() == Some(node.node_id());
+        let clusters =
+            if is_leader { look(node.as_ref(), |state| at_hand(state, always)) } else { Vec::new() };
+        let interval = if clusters.is_empty() { CALM } else { EVERY };
         for cluster in clusters {
             if let Err(why) = tend(node.as_ref(), &cluster).await {
-                tracing::debug!(cluster = %cluster.id, %why, "an observation is not recorded yet");
+                tracing::debug!(cluster = %cluster.id, %why, "could not record the observe-mode result; will retry");
             }
         }
-        if timeout(pause, applied.changed()).await.is_ok_and(|changed| changed.is_err()) {
+        if timeout(interval, applied.changed()).await.is_ok_and(|changed| changed.is_err()) {
             return;
         }
     }
 }
 
-/// Clusters that are only observed, and of which something is said or open.
+/// Returns the clusters that have an open observation, or that are in observe mode and have a failure
+/// verdict.
 fn at_hand(state: &State, always: bool) -> Vec<Cluster> {
     let failing = |id: &ClusterId| {
         state.verdicts.get(id).is_some_and(|of| of.values().any(|verdict| verdict.failure().is_some()))
@@ -65,7 +68,7 @@ async fn tend(node: &dyn Backend, cluster: &Cluster) -> Result<(), Failure> {
         None => record(node, cluster).await?,
         Some(open) if cluster.epoch > open.seen.epoch => {
             let now = cluster.primary_member().map(|member| member.address.to_string()).unwrap_or_default();
-            let what = format!("{now} was made the primary of {} by somebody else", cluster.name());
+            let what = format!("{now} was made the primary of {} outside Quorate", cluster.name());
             Some(Change::EndObservation { observation: open.id, primary: cluster.primary.clone(), what })
         }
         Some(open) => follow(node, cluster, open.id).await,
@@ -76,17 +79,17 @@ async fn tend(node: &dyn Backend, cluster: &Cluster) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What would be done now, once a majority agrees that something must be.
+/// Returns a record of the failover that would run now, if a majority agrees that one is due.
 async fn record(node: &dyn Backend, cluster: &Cluster) -> Result<Option<Change>, Failure> {
     let Some(code) = agreed(node, cluster).await else { return Ok(None) };
-    let wish = RoleChange {
+    let request = RoleChange {
         kind: Kind::Failover,
         cluster: cluster.id.clone(),
         to: None,
         waived: Vec::new(),
         kill_writers: false,
     };
-    let plan = node.plan(&wish).await?;
+    let plan = node.plan(&request).await?;
     Ok(Some(Change::RecordObservation(Box::new(observed(cluster, code, plan)))))
 }
 
@@ -103,10 +106,10 @@ async fn agreed(node: &dyn Backend, cluster: &Cluster) -> Option<Code> {
 
 fn observed(cluster: &Cluster, code: Code, plan: PlanView) -> Observed {
     let address = |server: &ServerId| cluster.members.get(server).map(|member| member.address.to_string());
-    // That it is only observed stands against it, too.
-    let against =
+    // Leave out the refusal that observe mode itself causes.
+    let refusals =
         plan.refused_by.iter().filter(|refusal| !matches!(refusal, Refusal::RecoveriesDisabled { .. }));
-    let why: Vec<String> = against.map(ToString::to_string).chain(plan.warnings.iter().cloned()).collect();
+    let why: Vec<String> = refusals.map(ToString::to_string).chain(plan.warnings.iter().cloned()).collect();
     Observed {
         cluster: cluster.id.clone(),
         epoch: cluster.epoch,
@@ -119,26 +122,27 @@ fn observed(cluster: &Cluster, code: Code, plan: PlanView) -> Observed {
     }
 }
 
-/// Whether somebody else has replaced the primary meanwhile, or it is back.
+/// Returns the change that ends an observation, if another tool has replaced the primary or the primary has
+/// come back.
 async fn follow(node: &dyn Backend, cluster: &Cluster, observation: u64) -> Option<Change> {
     let facts = answering(node, &cluster.id);
     if let Some(primary) = successor(cluster, &facts) {
         let address = &cluster.members[primary].address;
-        let why =
-            format!("{address} was made the primary by somebody else: it takes writes, and is followed");
+        let why = format!("{address} was made the primary outside Quorate: it is writable and has replicas");
         let (cluster, generation) = (cluster.id.clone(), cluster.generation);
         return Some(Change::FollowPrimary { cluster, generation, primary: primary.clone(), why });
     }
     let back =
         cluster.primary.as_ref().and_then(|primary| facts.get(primary)).is_some_and(ServerFacts::writable);
     let healthy = back && agreed(node, cluster).await.is_none();
-    let what = || format!("the primary of {} answers again, and nobody replaced it", cluster.name());
+    let what = || format!("the primary of {} is responding again and was not replaced", cluster.name());
     healthy.then(|| Change::EndObservation { observation, primary: None, what: what() })
 }
 
 fn answering(node: &dyn Backend, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
     let live = node.live(cluster).into_iter();
-    let answers = live
-        .filter(|(_, seen)| seen.last_attempt.as_ref().is_none_or(|(end, _)| *end == AttemptEnd::Answered));
-    answers.filter_map(|(server, seen)| Some((server, seen.facts?.0))).collect()
+    let responding = live.filter(|(_, status)| {
+        status.last_attempt.as_ref().is_none_or(|(end, _)| *end == AttemptEnd::Answered)
+    });
+    responding.filter_map(|(server, status)| Some((server, status.facts?.0))).collect()
 }

@@ -1,7 +1,7 @@
-//! Named points at which a recovery can be held, for the rig: `QUORATE_PAUSE=<step>:<before|after>` with
-//! `QUORATE_PAUSE_DIR`. Builds with debug assertions have them; a release build cannot be held up.
+//! Named points at which the chaos harness can suspend a recovery, with `QUORATE_PAUSE=<step>:<before|after>`
+//! and `QUORATE_PAUSE_DIR`. They exist only in builds with debug assertions.
 
-/// Holds here when this point is the one named in the environment.
+/// If the environment names this point, waits until the file `continue` appears in `QUORATE_PAUSE_DIR`.
 #[cfg(debug_assertions)]
 pub async fn hold(node: u64, step: &str, when: &str) {
     let (Ok(wanted), Ok(dir)) = (std::env::var("QUORATE_PAUSE"), std::env::var("QUORATE_PAUSE_DIR")) else {
@@ -12,15 +12,15 @@ pub async fn hold(node: u64, step: &str, when: &str) {
         return;
     }
     if let Err(error) = std::fs::write(dir.join(format!("node-{node}")), &wanted) {
-        tracing::error!(%error, "the pause point cannot be announced");
+        tracing::error!(%error, "cannot write the pause point's file in QUORATE_PAUSE_DIR");
         return;
     }
-    tracing::warn!(wanted, "held at a pause point");
+    tracing::warn!(wanted, "the recovery is waiting at the pause point set by QUORATE_PAUSE");
     while !dir.join("continue").exists() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
 }
 
-/// Nothing, in a release build.
+/// Does nothing in a release build.
 #[cfg(not(debug_assertions))]
 pub async fn hold(_node: u64, _step: &str, _when: &str) {}

@@ -1,4 +1,4 @@
-//! What this node answers to other nodes of the group, besides consensus. Who may ask is `service`'s matter.
+//! Handles requests from other nodes, apart from Raft's own. `service` decodes and validates them.
 
 pub mod service;
 
@@ -25,26 +25,26 @@ use crate::{
     },
 };
 
-/// Longest urgent round a leader may ask for.
+/// Maximum timeout that a leader may request for an urgent probe.
 const URGENT_MAX_MS: u64 = 5_000;
-/// Longest bound of a delegated step.
+/// Maximum timeout of a delegated step.
 const STEP_MAX: Duration = Duration::from_secs(30);
-/// How long a delegate waits to have applied the entry that allows its step.
+/// How long this node waits to apply the entry that authorizes a delegated step.
 const APPLY_WITHIN: Duration = Duration::from_millis(500);
 
-/// The answers of one node.
+/// The handler of requests from other nodes.
 #[derive(Clone)]
 pub struct Answers {
-    /// Ports and group.
+    /// The context shared by the node's tasks.
     pub tools: Tools,
-    /// What this node sees.
     pub observer: ObserverHandle,
-    /// The leader's task here.
+    /// Handle to this node's leader task.
     pub leader: LeaderHandle,
 }
 
 impl Answers {
-    /// Takes a verdict in, if this node leads, and answers with a stamp for the next one.
+    /// Accepts a verdict if this node is the leader, and returns a timestamp with which the sender dates its
+    /// next verdict.
     pub async fn report(&self, verdict: Verdict, judged: Option<Judged>) -> Option<Stamp> {
         let leadership = self.tools.leads();
         if !leadership.is_leader {
@@ -55,12 +55,13 @@ impl Answers {
         Some(now)
     }
 
-    /// This node's part of an urgent round; `None` for a cluster that it does not watch.
+    /// Runs this node's part of an urgent probe round. Returns `None` if this node does not watch the
+    /// cluster.
     pub async fn urgent(&self, cluster: ClusterId, bound_ms: u64) -> Option<Verdict> {
         self.observer.urgent(cluster, bound_ms.min(URGENT_MAX_MS)).await
     }
 
-    /// Does a delegated step, if it is allowed. Its time is measured from here.
+    /// Runs a delegated step if the log authorizes it. The step's timeout starts with this call.
     pub async fn delegate(&self, delegation: Delegation) -> StepEnd {
         let within = delegation.within.min(STEP_MAX);
         let expires = Instant::now() + within;
@@ -79,10 +80,12 @@ impl Answers {
         self.tools.ports.servers.run(permit, delegation.step, left).await
     }
 
-    /// P1 for a delegated step: the recovery that allows it is applied here and still runs under that term. Only then is a
-    /// session opened to the server that the step names. A request may have lain in a cut connection for minutes: the read
-    /// barrier, behind that session, makes what is applied here current, so that no fence begins once the recovery was given
-    /// up. Returns when the barrier began.
+    /// Authorizes a delegated step (P1), and returns when the read barrier began.
+    ///
+    /// The recovery must be applied on this node and still be running in the given term. Only then is a
+    /// session opened to the step's server. The request may have been stuck in a broken connection for
+    /// minutes, so a read barrier and a second check follow, and no fence begins after the recovery was
+    /// aborted.
     async fn allowed(&self, delegation: &Delegation, within: Duration) -> Result<Instant, String> {
         let log = &self.tools.ports.log;
         let (mut applied, index) = (log.applied(), delegation.recovery);
@@ -96,27 +99,29 @@ impl Answers {
         match self.tools.within(APPLY_WITHIN, log.read_barrier()).await {
             Some(Ok(_)) => {}
             Some(Err(error)) => return Err(error.to_string()),
-            None => return Err("this node could not confirm its state in time".into()),
+            None => return Err("this node could not confirm in time that its state is current".into()),
         }
         self.tools.read(|state| stands(state, delegation)).map(|()| began)
     }
 
-    /// What this node remembers of a cluster's members (P6); `None` for a cluster that this node does not watch.
+    /// Returns this node's GTID watermarks for a cluster's members (P6), or `None` if it does not watch the
+    /// cluster.
     pub async fn marks(&self, cluster: ClusterId) -> Option<Marks> {
         Some(self.observer.look(cluster).await?.sets.marks)
     }
 
-    /// What this node sees that is mended by itself, besides a dead primary; `None` for a cluster that it does not watch.
+    /// Returns a cluster's automatically repairable problems, other than a failed primary, or `None` if this
+    /// node does not watch it.
     pub async fn ailing(&self, cluster: ClusterId) -> Option<Ailing> {
         self.observer.ailing(cluster).await
     }
 
-    /// The feature level this node understands.
+    /// Returns the highest feature level that this node supports.
     pub fn level(&self) -> u32 {
         FEATURE_LEVEL
     }
 
-    /// Proposes a change that another node's caller wants; refused unless this node leads.
+    /// Proposes a change forwarded by another node. Fails unless this node is the leader.
     pub async fn submit(
         &self,
         change: Change,
@@ -130,22 +135,22 @@ impl Answers {
     }
 }
 
-/// Whether the state allows a delegated step, or why not.
+/// Checks that the state authorizes a delegated step.
 fn stands(state: &State, delegation: &Delegation) -> Result<(), String> {
     if planted(Mistake::DelegationNotChecked) {
         return Ok(());
     }
     let Delegation { recovery: id, term, step, .. } = delegation;
     let recovery = state.recoveries.get(id).filter(|r| r.running());
-    let recovery = recovery.ok_or_else(|| format!("recovery {id} does not run"))?;
+    let recovery = recovery.ok_or_else(|| format!("recovery {id} is not running"))?;
     if recovery.undoing() {
-        return Err(format!("recovery {id} was given up"));
+        return Err(format!("recovery {id} was aborted"));
     }
     if recovery.owner.1 != *term {
         return Err(format!("recovery {id} belongs to term {}", recovery.owner.1));
     }
     match step.action == Action::Fence && step.target == recovery.old_primary {
         true => Ok(()),
-        false => Err("only the fence of the old primary is delegated".into()),
+        false => Err("only the fence of the old primary can be delegated".into()),
     }
 }

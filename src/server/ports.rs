@@ -1,9 +1,9 @@
-//! What the actors need of the world, and nothing of how it is made: the log, the other nodes, the servers, the process
-//! they live in. The daemon gives them Raft, gRPC, MySQL sessions and the machine's clocks; the simulation gives them
-//! its own, and runs the same actors.
+//! The traits through which the node's tasks reach the outside world: the log, the other nodes, the database
+//! servers and the process. The daemon implements them with Raft, gRPC, MySQL sessions and the machine's
+//! clocks. The simulation has its own implementations and runs the same tasks.
 //!
-//! With equal ports an actor does the same again, bit for bit: it reads no other clock, starts no other task, takes
-//! names from [`Host::unique`], and waits in a fixed order.
+//! Given the same ports, a task behaves deterministically: it reads no other clock, spawns no task elsewhere,
+//! takes ids from [`Host::unique`], and polls its futures in a fixed order.
 
 mod beats;
 pub mod host;
@@ -46,114 +46,120 @@ use crate::{
     session,
 };
 
-/// The replicated log and the state it makes, as one node has them.
+/// One node's view of the replicated log and its state machine.
 pub trait Log: Send + Sync + 'static {
-    /// This node's id.
+    /// Returns this node's id.
     fn node_id(&self) -> u64;
-    /// Random name of this node's data directory (P9).
+    /// Returns the random id of this node's data directory (P9).
     fn incarnation(&self) -> &str;
-    /// Calls `reader` once with the state as applied here; nothing is applied meanwhile, and `reader` calls no port.
+    /// Calls `reader` once with the applied state. No entry is applied meanwhile, so `reader` must not call
+    /// any port.
     fn look(&self, reader: &mut dyn FnMut(&State));
-    /// Index of the last applied entry, as it rises. One task waits on each receiver: several that wait on one `watch`
-    /// channel are woken in no particular order, so that the simulation gives each call a channel of its own.
+    /// Returns a channel with the index of the last applied entry. Only one task may wait on each receiver:
+    /// waiters on one `watch` channel wake in no fixed order, so the simulation creates a channel for each
+    /// call.
     fn applied(&self) -> watch::Receiver<u64>;
-    /// Who leads, as it changes. As with `applied`, each receiver has one task that waits.
+    /// Returns a channel with the current leadership. As with `applied`, only one task may wait on each
+    /// receiver.
     fn leadership(&self) -> watch::Receiver<Leadership>;
-    /// Who belongs to the group.
+    /// Returns the group's nodes and voters.
     fn membership(&self) -> Membership;
-    /// Proposes, if this node leads in `term`, and returns when the command is committed and applied here.
+    /// Proposes a command if this node is the leader in `term`, and waits until it is committed and applied
+    /// locally.
     fn propose(&self, term: u64, command: Command) -> BoxFuture<'_, Result<Committed, ProposeError>>;
-    /// Returns when everything acknowledged before the call is applied here; a majority confirms it each time.
+    /// Waits until everything committed before the call is applied locally. Each call is confirmed by a
+    /// quorum.
     fn read_barrier(&self) -> BoxFuture<'_, Result<u64, ReadError>>;
 
-    /// Who leads now, as far as this node knows.
+    /// Returns the current leadership, as far as this node knows.
     fn leads(&self) -> Leadership {
         *self.leadership().borrow()
     }
 
-    /// Index of the last entry applied here.
+    /// Returns the index of the last applied entry.
     fn applied_now(&self) -> u64 {
         *self.applied().borrow()
     }
 }
 
 impl dyn Log {
-    /// What `look` finds in the state as applied here.
-    pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        let (mut look, mut found) = (Some(look), None);
-        self.look(&mut |state| found = look.take().map(|look| look(state)));
-        found.expect("`Log::look` calls its reader")
+    /// Calls `reader` with the applied state and returns its result.
+    pub fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
+        let (mut reader, mut result) = (Some(reader), None);
+        self.look(&mut |state| result = reader.take().map(|reader| reader(state)));
+        result.expect("`Log::look` calls its reader")
     }
 }
 
-/// A step of a committed recovery that another node is asked to do.
+/// A step of a committed recovery that the leader asks another node to run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Delegation {
-    /// Recovery it belongs to; also the log index of its start.
+    /// The recovery's id, which is also the log index of its start.
     pub recovery: u64,
-    /// The node that asks leads in this term.
+    /// The term of the requesting leader.
     pub term: u64,
-    /// What is to be done.
     pub step: Step,
-    /// Nothing begins later than this after the receipt; nor ends later.
+    /// The time from receipt within which the step must begin and end.
     pub within: Duration,
 }
 
-/// A moment of a leader, by its own clock. It stamps its answers to reports with it, so that it can tell how old what
-/// comes later is, however long that lay in a cut connection or in a frozen process.
+/// A timestamp on the leader's clock. The leader returns one for each report and the node dates later
+/// verdicts by it, so the leader knows a verdict's age even if it was delayed by a broken connection or a
+/// frozen process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
-    /// The leader's term: a stamp of another leadership says nothing.
+    /// The leader's term. A timestamp from another term is meaningless.
     pub term: u64,
-    /// Milliseconds of the leader's CLOCK_BOOTTIME: its monotonic clock stands still while its machine is suspended, and what
-    /// was said before would seem fresh.
+    /// Milliseconds of the leader's CLOCK_BOOTTIME. Its monotonic clock stops while the machine is suspended,
+    /// which would make old verdicts seem fresh.
     pub at_ms: u64,
 }
 
-/// When a verdict was reached, by the leader's clock: no earlier than `since_ms` after `stamp`, or before it.
+/// A lower bound of the time at which a verdict was reached, on the leader's clock: `stamp` plus `since_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Judged {
-    /// The newest stamp its node had heard of.
+    /// The latest leader timestamp that the node had received.
     pub stamp: Stamp,
-    /// From the hearing of the stamp to the verdict, milliseconds of the node's CLOCK_BOOTTIME; negative where the verdict came
-    /// first.
+    /// Milliseconds of the node's CLOCK_BOOTTIME from receiving the timestamp to reaching the verdict.
+    /// Negative if the verdict came first.
     pub since_ms: i64,
 }
 
 impl Judged {
-    /// The moment by the clock of the leader of `now`, no later than that; `None` where it was another leadership.
+    /// Returns the time on the leader's clock, capped at `now`. Returns `None` if the timestamp is from
+    /// another term.
     pub fn at_ms(&self, now: Stamp) -> Option<u64> {
         let at_ms = self.stamp.at_ms.saturating_add_signed(self.since_ms);
         (self.stamp.term == now.term).then_some(at_ms.min(now.at_ms))
     }
 }
 
-/// The other nodes, as one asks them. An error says in words why there is no answer; bounds are the caller's.
+/// Requests to the other nodes. Errors are human-readable messages, and callers apply their own timeouts.
 pub trait Peers: Send + Sync + 'static {
-    /// A verdict to the leader, and when it was reached, if this node has a stamp to tell it by. Answered with a new
-    /// stamp; `None` by a node that does not lead.
+    /// Sends a verdict to the leader, with its time if this node has a leader timestamp. Returns a new
+    /// timestamp, or `None` if `node` is not the leader.
     fn report(
         &self,
         node: u64,
         verdict: Verdict,
         judged: Option<Judged>,
     ) -> BoxFuture<'static, Result<Option<Stamp>, String>>;
-    /// A node's part of an urgent round.
+    /// Asks a node to run its part of an urgent probe round, and returns its verdict.
     fn urgent(
         &self,
         node: u64,
         cluster: ClusterId,
         bound_ms: u64,
     ) -> BoxFuture<'static, Result<Verdict, String>>;
-    /// A delegated step.
+    /// Asks a node to run a step.
     fn delegate(&self, node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, String>>;
-    /// What a node remembers of a cluster's members (P6).
+    /// Returns a node's GTID watermarks for a cluster's members (P6).
     fn marks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Marks, String>>;
-    /// What a node sees that is mended by itself, besides a dead primary.
+    /// Returns the automatically repairable problems that a node sees, other than a failed primary.
     fn ailing(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Ailing, String>>;
-    /// The feature level a node understands.
+    /// Returns the highest feature level that a node supports.
     fn level(&self, node: u64) -> BoxFuture<'static, Result<u32, String>>;
-    /// A change that the leader is asked to propose.
+    /// Forwards a change to the leader.
     fn submit(
         &self,
         node: u64,
@@ -173,132 +179,139 @@ pub trait Peers: Send + Sync + 'static {
     }
 }
 
-/// The owner's end of a prober. Dropping it ends the prober.
+/// A handle to the prober of one server. Dropping it stops the prober.
 pub trait Probe: Send + Sync + 'static {
-    /// A fresh attempt at once; resolves with the first answer or refusal, or at `bound` with what was seen.
+    /// Probes at once over a new connection. Resolves with the first response or refusal, or with a timeout
+    /// after `bound`.
     fn urgent(&self, bound: Duration) -> oneshot::Receiver<ProbeEvent>;
-    /// Probes now instead of when it is due.
+    /// Probes now instead of at the next scheduled time.
     fn reprobe(&self);
-    /// Reads a full inventory with the next probe, now.
+    /// Probes now and reads a full inventory.
     fn inventory_now(&self);
     /// Like [`Self::inventory_now`], but does not inspect grants and logins.
     fn inventory_without_inspection(&self) {
         self.inventory_now();
     }
-    /// Changes intervals and mode.
+    /// Changes the probe intervals and mode.
     fn set(&self, settings: ProbeSettings);
-    /// Throws away attempts that are under way.
+    /// Discards the probes in progress.
     fn discard(&self);
-    /// Reads from now on what lag is measured by; `None`: nothing.
+    /// Sets the heartbeat table or query from which lag is measured. `None` stops the measurement.
     fn measure(&mut self, _by: Option<&LagSource>) {}
 }
 
-/// The database servers, as probed and as changed.
+/// Access to the database servers, for probing and for running steps.
 pub trait Servers: Send + Sync + 'static {
-    /// Starts watching one; events go to `events`.
+    /// Starts probing a server and sends the results to `events`.
     fn watch(
         &self,
         target: ProbeTarget,
         settings: ProbeSettings,
         events: mpsc::Sender<ProbeEvent>,
     ) -> Box<dyn Probe>;
-    /// Reads one server in full over a connection of its own.
+    /// Reads all facts of a server over a new connection.
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>>;
-    /// Tries there, now, what a failover will use, over connections of its own; `None` where nothing can be tried.
+    /// Tests the grants and logins that a failover needs on a server, over new connections. Returns `None` if
+    /// the implementation cannot test them.
     fn inspect(&self, _address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
         Box::pin(std::future::ready(Ok(None)))
     }
-    /// Transactions of `wanted` that its binlogs hold, of all that it has executed.
+    /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's
+    /// executed GTID set.
     fn trail(
         &self,
         _address: &Address,
         _executed: GtidSet,
         _wanted: GtidSet,
     ) -> BoxFuture<'_, Result<Vec<Written>, String>> {
-        Box::pin(std::future::ready(Err("binlogs are not read here".to_owned())))
+        Box::pin(std::future::ready(Err("reading binlogs is not supported".to_owned())))
     }
-    /// The first row of its answer to a query of people's own, over a connection of its own.
+    /// Runs an operator-defined query over a new connection and returns its first row.
     fn query<'a>(
         &'a self,
         _address: &'a Address,
         _sql: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
-        Box::pin(std::future::ready(Err("no queries are run here".to_owned())))
+        Box::pin(std::future::ready(Err("running queries is not supported".to_owned())))
     }
     /// Remembers which GTIDs a MariaDB server holds although its own GTID state may not name them, as after a restore from a backup.
     fn set_inherited(&self, _target: &Target, _inherited: GtidSet) {}
-    /// Adds those GTIDs to the result of a probe. [`Self::read`] and [`Self::run`] add them by themselves.
+    /// Adds the inherited GTIDs to the result of a probe. [`Self::read`] and [`Self::run`] add them
+    /// automatically.
     fn add_inherited(&self, _address: &Address, _facts: &mut ServerFacts) {}
-    /// Keeps an executor session to it from now on.
+    /// Keeps an executor session to the server open from now on.
     fn prepare(&self, target: &Target);
-    /// Keeps none any more.
+    /// Closes the executor session to a server and stops reopening it.
     fn forget(&self, server: &ServerId);
-    /// Cuts every executor session: this node was paused.
+    /// Closes all executor sessions. Called after a long stall of this node.
     fn drop_all(&self);
-    /// Cuts those on which a step runs: this node begins to lead.
+    /// Closes the executor sessions that are running a step. Called after a short stall, and when this node
+    /// becomes the leader.
     fn drop_busy(&self);
-    /// Which nodes may have sessions on servers.
+    /// Sets the nodes that may have sessions on the servers.
     fn set_nodes(&self, nodes: Vec<u64>);
-    /// Opens the session for steps on one server, where there is none; since when it is there, or a sentence.
+    /// Opens the executor session to a server if needed, and returns when that session was established.
     fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>>;
-    /// Whether no step changes anything, whoever asks for it.
+    /// Returns whether this node refuses every step that would change a server (`--observe-only`).
     fn only_observed(&self) -> bool {
         false
     }
-    /// Carries out one step, ending at `deadline` at the latest, over a session that its permit covers.
+    /// Runs one step within `deadline`, over a session that `permit` covers.
     fn run(&self, permit: Permit, step: Step, deadline: Duration) -> BoxFuture<'static, StepEnd>;
 }
 
-/// What somebody said who was asked.
+/// The result of a hook that can veto a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Said {
-    /// Yes.
+    /// The hook succeeded and allows the change.
     Yes,
-    /// No, and why, in a sentence.
+    /// The hook failed and vetoes the change, with the reason.
     No(String),
-    /// Neither, and why, in a sentence.
+    /// The hook could not be run or timed out, with the reason.
     Nothing(String),
 }
 
-/// The process that the actors live in: its clocks, its waits, and its tasks.
+/// The process in which the node's tasks run: its clocks, timers and task spawning.
 ///
 /// [`Instant`] is read from tokio, whose clock is monotonic and may be virtual.
 pub trait Host: Send + Sync + 'static {
-    /// Monotonic milliseconds of this process, from 1,000 on, so that "1 s ago" exists from the start.
+    /// Returns this process's monotonic time in milliseconds. It starts at 1,000, so that one second ago is
+    /// always representable.
     fn now_ms(&self) -> u64;
-    /// CLOCK_BOOTTIME in milliseconds: it goes on while the machine is suspended (P10).
+    /// Returns CLOCK_BOOTTIME in milliseconds, which keeps running while the machine is suspended (P10).
     fn boottime_ms(&self) -> u64;
-    /// Unix milliseconds, for display only.
+    /// Returns Unix time in milliseconds, for display only.
     fn wall_ms(&self) -> u64;
-    /// A name that nobody else has: a random UUID.
+    /// Returns a unique id (a random UUID).
     fn unique(&self) -> String;
-    /// For how long this process has stood still in all while its monotonic clock went on, milliseconds; short stops are
-    /// not counted. Told a moment after each.
+    /// Returns a channel with the total milliseconds for which this process has stalled while its monotonic
+    /// clock ran. It is updated shortly after each stall. Very short stalls are not counted.
     fn pauses(&self) -> watch::Receiver<u64>;
-    /// The same of a pause that ends now and is not told yet.
+    /// Returns the length of a stall that has just ended and is not yet included in `pauses`.
     fn pausing_ms(&self) -> u64 {
         0
     }
-    /// Whether it has run without a pause since then: a permit from before one allows nothing.
+    /// Returns whether the process has run without a stall since `since`. A permit from before a stall is
+    /// invalid.
     fn ran_since(&self, since: Instant) -> bool;
-    /// Ends after `pause`, at once where that is nothing. It begins with this call.
+    /// Returns a future that completes `pause` after this call, or at once if `pause` is zero.
     fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()>;
-    /// Asks a program of this node's file, by its name there.
+    /// Runs the command that this node's configuration file defines under the name `program`, as a hook.
     fn ask(&self, program: &str, _question: Next) -> BoxFuture<'static, Said> {
-        Box::pin(future::ready(Said::Nothing(format!("there is no program `{program}`"))))
+        Box::pin(future::ready(Said::Nothing(format!("command `{program}` is not defined"))))
     }
     /// Returns whether this node's file defines a command, webhook or store.
     fn defines(&self, _destination: &Destination) -> bool {
         true
     }
-    /// What is to be spawned in place of `task`: the simulation stops and kills a node's tasks by it.
+    /// Wraps `task` before it is spawned. The simulation uses the wrapper to suspend and kill a node's tasks.
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
 }
 
-/// All of it, for one node.
+/// All ports of one node.
 #[derive(Clone)]
 pub struct Ports {
-    /// The log.
+    /// The replicated log.
     pub log: Arc<dyn Log>,
     /// The other nodes.
     pub peers: Arc<dyn Peers>,
@@ -309,28 +322,28 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// What is to be spawned in place of `work`; see [`Host::task`].
+    /// Wraps `work` for spawning; see [`Host::task`].
     pub fn task(&self, work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
         self.host.task(Box::pin(work))
     }
 
-    /// What `work` ends with, where that is within `limit` from this call.
+    /// Returns the output of `work`, or `None` if it does not complete within `limit` from this call.
     pub fn within<T>(
         &self,
         limit: Duration,
         work: impl Future<Output = T>,
     ) -> impl Future<Output = Option<T>> {
-        let over = self.host.sleep(limit);
+        let timer = self.host.sleep(limit);
         async move {
             tokio::select! {
                 biased;
-                end = work => Some(end),
-                () = over => None,
+                output = work => Some(output),
+                () = timer => None,
             }
         }
     }
 
-    /// Starts a task of this node.
+    /// Spawns a task of this node.
     pub fn start(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         tokio::spawn(self.task(work))
     }

@@ -1,4 +1,4 @@
-//! One cluster as this node watches it: its servers, what was seen of each, and where a suspicion stands.
+//! The observer's state for one cluster: its servers, their observations, and any suspicion of the primary.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +39,7 @@ use crate::{
     server::ports::Probe,
 };
 
-/// What is held of one server, besides its observation.
+/// The observer's state for one server, apart from its observation.
 pub(super) struct Watched {
     pub watch: Watch,
     pub probe: Box<dyn Probe>,
@@ -48,7 +48,7 @@ pub(super) struct Watched {
     pub settings: ProbeSettings,
 }
 
-/// What the replicated state asks of this node about one member.
+/// How the replicated state requires this node to watch one member.
 pub(super) struct Assignment {
     pub cluster: ClusterId,
     pub target: Target,
@@ -70,10 +70,10 @@ impl Assignment {
     }
 }
 
-/// An urgent round on the primary, and the looking harder while it is suspected.
+/// The state of the urgent probes of a primary, and of the faster probing while it is suspected.
 #[derive(Default)]
 pub(super) struct Round {
-    /// When the last one ended without any answer.
+    /// When the last urgent probe ended without a response.
     pub silent_ms: Option<u64>,
     pub waiting: Vec<oneshot::Sender<Option<Verdict>>>,
     pub running: bool,
@@ -81,36 +81,39 @@ pub(super) struct Round {
     pub reprobed_ms: u64,
 }
 
-/// What a cluster was like when it was last looked at anew.
+/// The parts of a cluster's state whose change makes earlier readings outdated.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Shape {
     epoch: u64,
     busy: bool,
-    /// Members that an operation changes.
+    /// Members that an operation is changing.
     moving: BTreeSet<ServerId>,
-    /// Members whose sets were made anew, each with the operation that did it.
+    /// Members whose GTID sets were rebuilt, each with the id of the operation that did it.
     pub rebuilt: BTreeSet<(u64, ServerId)>,
 }
 
 impl Shape {
-    /// Whether all that happened since `before` is that operations began: what was read holds until they end.
+    /// Returns whether the only change since `before` is that operations began. Earlier readings stay valid
+    /// until those end.
     pub fn only_begins(&self, before: &Self) -> bool {
         (self.epoch, self.busy, &self.rebuilt) == (before.epoch, before.busy, &before.rebuilt)
             && self.moving.is_superset(&before.moving)
     }
 
-    /// `open`: the operations that have not ended, of all clusters; `rebuilds`: those that made a set anew.
+    /// `open` are the unfinished operations of all clusters, and `rebuilds` the finished ones that rebuilt a
+    /// GTID set.
     pub fn of(cluster: &Cluster, open: &[&Operation], rebuilds: &[&Operation]) -> Self {
-        let its = open.iter().filter(|operation| operation.cluster == cluster.id);
-        let moving = its.flat_map(|operation| operation.holds()).cloned().collect();
-        let its = rebuilds.iter().filter(|operation| operation.cluster == cluster.id);
+        let of_cluster = open.iter().filter(|operation| operation.cluster == cluster.id);
+        let moving = of_cluster.flat_map(|operation| operation.holds()).cloned().collect();
+        let of_cluster = rebuilds.iter().filter(|operation| operation.cluster == cluster.id);
         let rebuilt =
-            its.filter_map(|operation| Some((operation.id, operation.rebuilds()?.clone()))).collect();
+            of_cluster.filter_map(|operation| Some((operation.id, operation.rebuilds()?.clone()))).collect();
         Self { epoch: cluster.epoch, busy: cluster.slot.is_some(), moving, rebuilt }
     }
 }
 
-/// What makes a verdict news: the failure and how strong its evidence is.
+/// The parts of a verdict whose change is reported at once: the epoch, the failure and the strength of its
+/// evidence.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Weight {
     epoch: u64,
@@ -126,7 +129,7 @@ enum Word {
 
 impl Weight {
     pub fn of(epoch: u64, finding: &Finding) -> Self {
-        let word = match finding {
+        let kind = match finding {
             Finding::Healthy => Word::Healthy,
             Finding::Blind { .. } => Word::Blind,
             Finding::Failure { code, evidence, .. } => Word::Failure {
@@ -135,25 +138,25 @@ impl Weight {
                 urgent_round_done: evidence.urgent_round_done,
             },
         };
-        Self { epoch, word }
+        Self { epoch, word: kind }
     }
 }
 
-/// A cluster.
+/// The observer's state for one cluster.
 #[derive(Default)]
 pub(super) struct Scene {
     pub servers: BTreeMap<ServerId, Watched>,
-    /// What was seen of each of them.
+    /// The observation of each server.
     pub observations: BTreeMap<ServerId, Observation>,
     pub primary: Option<ServerId>,
     pub round: Round,
     pub shape: Option<Shape>,
-    /// Since when it is of that shape.
+    /// When `topology` last changed in a way that outdates earlier readings.
     pub shape_since_ms: u64,
-    /// What this node said last, and when.
+    /// The key of the last verdict that this node reported, and when it did.
     pub said: Option<(Weight, u64)>,
     pub published_ms: Option<u64>,
-    /// Lag by the heartbeat that policy names.
+    /// Replication lag, measured as the policy's `lag_by` specifies.
     pub lags: Lags,
     /// The cluster's policy as of the last applied entry.
     pub policy: Policy,
@@ -169,7 +172,7 @@ impl Scene {
         self.policy = policy;
     }
 
-    /// Whether a member is watched just as the state asks.
+    /// Returns whether a member is already watched as the state requires.
     pub fn suits(&self, cluster: &Cluster, member: &Member, state: &State) -> bool {
         let is_primary = cluster.primary.as_ref() == Some(&member.server);
         let as_primary = self.primary.as_ref() == Some(&member.server);
@@ -182,40 +185,41 @@ impl Scene {
         })
     }
 
-    /// Begins to watch a server with this prober.
-    pub fn begin(&mut self, wish: Assignment, probe: Box<dyn Probe>, now_ms: u64) {
-        let Assignment { target, is_primary, standing, settings, .. } = wish;
+    /// Starts watching a server with `probe`.
+    pub fn begin(&mut self, assignment: Assignment, probe: Box<dyn Probe>, now_ms: u64) {
+        let Assignment { target, is_primary, standing: status, settings, .. } = assignment;
         let server = target.server.clone();
         let (watch, observation) = Watch::begun(now_ms);
         if is_primary {
             self.round = Round::default();
         }
         self.set_primary(&server, is_primary);
-        self.put(server, (Watched { watch, probe, target, standing, settings }, observation));
+        self.put(server, (Watched { watch, probe, target, standing: status, settings }, observation));
     }
 
-    /// Watches a server otherwise from now on.
-    pub fn adjust(&mut self, wish: Assignment, now_ms: u64) {
-        let server = wish.target.server.clone();
+    /// Changes how a server is watched.
+    pub fn adjust(&mut self, assignment: Assignment, now_ms: u64) {
+        let server = assignment.target.server.clone();
         let as_primary = self.primary.as_ref() == Some(&server);
-        let (Some(watched), Some(seen)) = (self.servers.get_mut(&server), self.observations.get_mut(&server))
+        let (Some(watched), Some(last_seen)) =
+            (self.servers.get_mut(&server), self.observations.get_mut(&server))
         else {
             return;
         };
-        if watched.settings != wish.settings {
-            watched.settings = wish.settings;
-            watched.probe.set(wish.settings);
+        if watched.settings != assignment.settings {
+            watched.settings = assignment.settings;
+            watched.probe.set(assignment.settings);
         }
-        watched.target = wish.target;
-        if watched.standing != wish.standing {
-            // Fenced or rejoined a moment ago: what was read before shows it as it was.
-            watched.standing = wish.standing;
+        watched.target = assignment.target;
+        if watched.standing != assignment.standing {
+            // The server was just fenced or rejoined, so the last reading is outdated.
+            watched.standing = assignment.standing;
             watched.probe.reprobe();
         }
-        if as_primary != wish.is_primary {
-            watched.watch.begin_rhythm(seen, now_ms);
+        if as_primary != assignment.is_primary {
+            watched.watch.begin_rhythm(last_seen, now_ms);
             self.round = Round::default();
-            self.set_primary(&server, wish.is_primary);
+            self.set_primary(&server, assignment.is_primary);
         }
     }
 
@@ -223,27 +227,27 @@ impl Scene {
         match is_primary {
             true => {
                 self.primary = Some(server.clone());
-                let lives = self.servers.values_mut().filter_map(|watched| watched.watch.life.as_mut());
-                lives.for_each(Life::forget_goal);
+                let runs = self.servers.values_mut().filter_map(|watched| watched.watch.life.as_mut());
+                runs.for_each(Life::forget_goal);
             }
             false => drop(self.primary.take_if(|primary| primary == server)),
         }
     }
 
-    /// Puts a server in, with what was seen of it.
+    /// Inserts a server with its observation.
     pub fn put(&mut self, server: ServerId, (watched, observation): (Watched, Observation)) {
         self.observations.insert(server.clone(), observation);
         self.servers.insert(server, watched);
     }
 
-    /// Takes a server out, with what was seen of it.
+    /// Removes a server and returns it with its observation.
     pub fn take(&mut self, server: &ServerId) -> Option<(Watched, Observation)> {
         self.primary.take_if(|primary| primary == server);
         self.servers.remove(server).zip(self.observations.remove(server))
     }
 
-    /// What an answer says of the lives of the servers: its own, and where the primary gave it, what the others' are
-    /// measured by.
+    /// Updates the catch-up tracking from a probe response. A response from the primary also sets the other
+    /// servers' goals.
     pub fn follow_life(
         &mut self,
         server: &ServerId,
@@ -252,14 +256,14 @@ impl Scene {
         (began_ms, at_ms): (u64, u64),
     ) {
         let is_primary = self.primary.as_ref() == Some(server);
-        let part = if is_primary { Part::Primary } else { Part::of_replica(receiver) };
+        let role = if is_primary { Part::Primary } else { Part::of_replica(receiver) };
         if let Some(watched) = self.servers.get_mut(server) {
-            watched.watch.live(facts, part, at_ms);
+            watched.watch.live(facts, role, at_ms);
         }
         if is_primary {
             for watched in self.servers.values_mut() {
-                let life = watched.watch.life.as_mut();
-                if life.is_some_and(|life| life.measure(&facts.executed, began_ms)) {
+                let run = watched.watch.life.as_mut();
+                if run.is_some_and(|run| run.measure(&facts.executed, began_ms)) {
                     watched.probe.reprobe();
                 }
             }
@@ -268,14 +272,14 @@ impl Scene {
 
     /// Notes that a server's probe failed or used a new connection.
     pub fn interrupt_life(&mut self, server: &ServerId) {
-        if let Some(life) = self.servers.get_mut(server).and_then(|watched| watched.watch.life.as_mut()) {
-            life.interrupt();
+        if let Some(run) = self.servers.get_mut(server).and_then(|watched| watched.watch.life.as_mut()) {
+            run.interrupt();
         }
     }
 
     /// Records whether a replica that has just answered lacks transactions that it should have received.
     pub fn compare_with_upstream(&mut self, cluster: &Cluster, server: &ServerId, at_ms: u64) {
-        let idle = self.observations.get(server).and_then(|seen| seen.receiver_idle);
+        let idle = self.observations.get(server).and_then(|last_seen| last_seen.receiver_idle);
         // A receiver that has just got something needs no comparison.
         let (Some(mut idle), Some(member)) =
             (idle.filter(|idle| idle.since_ms < at_ms), cluster.members.get(server))
@@ -284,35 +288,34 @@ impl Scene {
         };
         let is_missing = receiver::misses_transactions(cluster, &self.observations, member);
         idle.missing_since_ms = is_missing.then(|| idle.missing_since_ms.unwrap_or(at_ms));
-        self.observations.entry(server.clone()).and_modify(|seen| seen.receiver_idle = Some(idle));
+        self.observations.entry(server.clone()).and_modify(|last_seen| last_seen.receiver_idle = Some(idle));
     }
 
-    /// What was seen of the primary.
+    /// Returns the primary's observation.
     pub fn of_primary(&self) -> Option<&Observation> {
         self.observations.get(self.primary.as_ref()?)
     }
 
-    /// The primary's prober.
     pub fn primary_probe(&self) -> Option<&dyn Probe> {
         self.servers.get(self.primary.as_ref()?).map(|w| w.probe.as_ref())
     }
 
-    /// Probes everyone now.
+    /// Probes all servers now.
     pub fn reprobe(&self) {
         self.servers.values().for_each(|w| w.probe.reprobe());
     }
 
-    /// Probes everyone but the primary now.
+    /// Probes all servers except the primary now.
     pub fn reprobe_replicas(&self) {
         let replicas = self.servers.iter().filter(|(server, _)| self.primary.as_ref() != Some(*server));
         replicas.for_each(|(_, w)| w.probe.reprobe());
     }
 
-    /// Throws away what was held open across this node's own pause, and looks anew.
+    /// Discards the observations and running probes after a stall of this node, and probes all servers again.
     pub fn discard(&mut self, now_ms: u64) {
         for (server, watched) in &mut self.servers {
-            if let Some(seen) = self.observations.get_mut(server) {
-                watched.watch.discard(seen, now_ms);
+            if let Some(last_seen) = self.observations.get_mut(server) {
+                watched.watch.discard(last_seen, now_ms);
             }
             watched.probe.discard();
             watched.probe.reprobe();
@@ -320,19 +323,20 @@ impl Scene {
         self.round = Round::default();
     }
 
-    /// The primary's last attempt found nobody.
+    /// Returns whether the primary refused or closed the last probe's connection, or is shutting down.
     pub fn primary_gone(&self) -> bool {
-        let last = self.of_primary().and_then(|seen| seen.last_attempt.as_ref());
+        let last = self.of_primary().and_then(|last_seen| last_seen.last_attempt.as_ref());
         matches!(last, Some((_, AttemptEnd::Refused | AttemptEnd::ShuttingDown | AttemptEnd::Closed)))
     }
 
-    /// Whether somebody was last heard before the cluster had its present shape: what was said of roles and sources is over, and
-    /// no trouble. Who is dead says nothing new, and is not waited for.
+    /// Returns whether some server's last response predates the latest topology change. Its role and source
+    /// may be outdated, and must not be reported as a problem. The wait is limited, because a dead server
+    /// never responds.
     fn settles(&self, now_ms: u64) -> bool {
         is_settling(now_ms, self.shape_since_ms, self.servers.values().filter_map(|w| w.watch.asked_ms))
     }
 
-    /// What is judged, at `now_ms`.
+    /// Returns the input of the analysis at `now_ms`.
     pub fn view<'a>(&'a self, cluster: &'a Cluster, state: &'a State, now_ms: u64) -> View<'a> {
         View {
             cluster,
@@ -347,47 +351,47 @@ impl Scene {
         }
     }
 
-    /// Those but the primary that answered a moment ago, and did not the last time.
+    /// Returns the servers, other than the primary, that responded recently but failed their last probe.
     pub fn just_gone(&self, now_ms: u64) -> impl Iterator<Item = (&ServerId, &Watched)> {
-        let gone = self.observations.iter().filter(move |(server, seen)| {
-            !matches!(seen.last_attempt, Some((_, AttemptEnd::Answered)))
-                && seen.answered_ms.is_some_and(|at| now_ms.saturating_sub(at) < SETTLED_MS)
+        let gone = self.observations.iter().filter(move |(server, last_seen)| {
+            !matches!(last_seen.last_attempt, Some((_, AttemptEnd::Answered)))
+                && last_seen.answered_ms.is_some_and(|at| now_ms.saturating_sub(at) < SETTLED_MS)
                 && self.primary.as_ref() != Some(*server)
         });
         gone.filter_map(|(server, _)| Some((server, self.servers.get(server)?)))
     }
 
-    /// What was said to probes that began at `since_ms` or later.
+    /// Returns the responses to probes that began at `since_ms` or later.
     pub fn answers(&self, since_ms: u64) -> Answers {
-        let mut answers = Answers { is_whole: true, ..Answers::default() };
-        for (server, seen) in &self.observations {
+        let mut responses = Answers { is_whole: true, ..Answers::default() };
+        for (server, last_seen) in &self.observations {
             let asked_ms = self.servers.get(server).and_then(|watched| watched.watch.asked_ms);
-            match (&seen.last_attempt, &seen.facts) {
+            match (&last_seen.last_attempt, &last_seen.facts) {
                 (Some((_, AttemptEnd::Answered)), Some(facts)) if asked_ms >= Some(since_ms) => {
-                    answers.facts.insert(server.clone(), facts.clone());
+                    responses.facts.insert(server.clone(), facts.clone());
                 }
                 (Some((ended_ms, end)), _) if *end != AttemptEnd::Answered && *ended_ms >= since_ms => {}
-                _ => answers.is_whole = false,
+                _ => responses.is_whole = false,
             }
         }
-        answers
+        responses
     }
 
-    /// A copy of all that is seen, at `now_ms`.
+    /// Returns a snapshot of all observations at `now_ms`.
     pub fn seen(&self, now_ms: u64) -> Seen {
         let marks = self.servers.iter().filter_map(|(server, w)| Some((server.clone(), w.watch.mark()?)));
-        let of_primary = self.of_primary().and_then(|seen| seen.facts.as_ref());
-        let unlogged = self.observations.iter().filter_map(|(server, seen)| {
-            let routine = seen.facts.as_ref()?.routine.as_ref()?;
+        let of_primary = self.of_primary().and_then(|observation| observation.facts.as_ref());
+        let unlogged = self.observations.iter().filter_map(|(server, observation)| {
+            let routine = observation.facts.as_ref()?.routine.as_ref()?;
             (!routine.unlogged.is_empty()).then(|| (server.clone(), routine.unlogged.clone()))
         });
-        let lags = self.observations.iter().filter_map(|(server, seen)| {
-            let mut channels = seen.facts.as_ref()?.channels.iter();
+        let lags = self.observations.iter().filter_map(|(server, observation)| {
+            let mut channels = observation.facts.as_ref()?.channels.iter();
             let measured = channels.find(|c| matches!(c.lag_by, LagBy::Heartbeat | LagBy::Query))?;
             Some((server.clone(), measured.lag_s?))
         });
-        let passing_all = self.observations.iter().filter(|(_, seen)| {
-            seen.facts.as_ref().is_some_and(|facts| {
+        let passing_all = self.observations.iter().filter(|(_, observation)| {
+            observation.facts.as_ref().is_some_and(|facts| {
                 facts.log_replica_updates && matches!(&facts.channels[..], [only] if !only.filtered)
             })
         });
@@ -412,15 +416,15 @@ impl Scene {
     }
 }
 
-/// How a member stands in its cluster, as far as that changes how it is watched.
+/// A member's status in its cluster, as far as it affects how the member is watched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
     InService,
-    /// In service; a standing order is about it, and whether it was seen read-only since.
+    /// In service with a pending fence. The flag says whether the server has been seen read-only since.
     Ordered(bool),
-    /// Replaced, and not heard of since.
+    /// A replaced primary that has not been reached since.
     Replaced,
-    /// Replaced, seen again and fenced.
+    /// A replaced primary that has come back and was fenced.
     Fenced,
     Quarantined,
 }
@@ -442,7 +446,8 @@ impl Standing {
         }
     }
 
-    /// A standing order may be about it: whatever it answers is told.
+    /// Returns whether the server may have a pending fence, so that each of its responses must go to the
+    /// fencer.
     pub fn ordered(self) -> bool {
         self != Self::InService
     }
@@ -459,7 +464,8 @@ fn settings(member: &Member, is_primary: bool, policy: &Policy) -> ProbeSettings
     }
 }
 
-/// Whether one of these answers was asked for before the shape, and the time for newer ones is not over.
+/// Returns whether any response is from a probe that began before the topology changed, and newer ones are
+/// still expected.
 fn is_settling(now_ms: u64, shape_since_ms: u64, mut asked_ms: impl Iterator<Item = u64>) -> bool {
     now_ms.saturating_sub(shape_since_ms) < SETTLED_MS && asked_ms.any(|at| at < shape_since_ms)
 }
@@ -469,12 +475,13 @@ mod tests {
     use super::*;
     use crate::{core::samples, model::server::Flavor};
 
-    /// What was read before a fence shows the server as it was: each stage that changes it is looked at anew.
+    /// A reading from before a fence is outdated, so each stage must have its own status, which triggers a
+    /// new probe.
     #[test]
     fn a_server_that_was_fenced_is_looked_at_anew() {
         let mut member = samples::member(Flavor::MySql, 1);
         let mut state = State::default();
-        let mut seen = vec![Standing::of(&member, &state)];
+        let mut statuses = vec![Standing::of(&member, &state)];
         let order = StandingOrder {
             id: 7,
             cluster: ClusterId("c".into()),
@@ -488,18 +495,18 @@ mod tests {
         };
         state.orders.insert(7, order);
         member.state = MemberState::Replaced;
-        seen.push(Standing::of(&member, &state));
+        statuses.push(Standing::of(&member, &state));
         state.orders.get_mut(&7).expect("the order").stage = OrderStage::Fenced;
-        seen.push(Standing::of(&member, &state));
-        assert!(seen.windows(2).all(|two| two[0] != two[1]));
-        assert_eq!(seen.iter().map(|standing| standing.ordered()).collect::<Vec<_>>(), [false, true, true]);
+        statuses.push(Standing::of(&member, &state));
+        assert!(statuses.windows(2).all(|two| two[0] != two[1]));
+        assert_eq!(statuses.iter().map(|status| status.ordered()).collect::<Vec<_>>(), [false, true, true]);
     }
 
     #[test]
-    fn what_was_asked_before_a_change_of_roles_is_waited_out() {
+    fn responses_from_before_a_role_change_are_tolerated_for_a_limited_time() {
         let settles = |now_ms, asked_ms: &[u64]| is_settling(now_ms, 10_000, asked_ms.iter().copied());
         assert!(settles(10_050, &[10_020, 9_990]));
-        assert!(!settles(10_050, &[10_020, 10_030]), "everybody has answered since");
-        assert!(!settles(10_000 + SETTLED_MS, &[9_990]), "the dead are not waited for");
+        assert!(!settles(10_050, &[10_020, 10_030]), "all servers have responded since");
+        assert!(!settles(10_000 + SETTLED_MS, &[9_990]), "dead servers are not awaited forever");
     }
 }

@@ -1,4 +1,5 @@
-//! What this node keeps of one server between probes, and how a probe's end changes what is seen of it. Pure.
+//! The state that this node keeps for one server between probes, and how a probe's result updates its
+//! observation. Does no I/O.
 
 use std::sync::Arc;
 
@@ -23,15 +24,15 @@ use crate::{
     },
 };
 
-/// A gap between two answers from which on it counts as a pause, milliseconds.
+/// A gap between two responses of at least this length counts as a stall of the server.
 const PAUSE_MS: u64 = 700;
-/// How long a pause stays worth telling, milliseconds.
+/// How long a server's stall stays in its observation.
 const PAUSE_TOLD_MS: u64 = 10_000;
 
-/// What the judged channel said at the probe before.
+/// A replication channel's progress at an earlier probe.
 #[derive(Debug, Clone, PartialEq)]
 struct Heard {
-    /// Its name and source: what another channel says cannot be compared with it.
+    /// The channel's name and source. The progress of different channels cannot be compared.
     channel: (String, Address),
     heartbeats: Option<u64>,
     read_position: (String, u64),
@@ -55,45 +56,48 @@ impl Heard {
     }
 }
 
-/// Whether it takes writes, and how each of its channels stands.
+/// Returns whether the server is writable, and each channel's source and thread states.
 pub fn role(facts: &ServerFacts) -> (bool, Vec<(&Address, Receiver, bool)>) {
-    let channels = facts.channels.iter().map(|of| (&of.source, of.receiver, of.applier_running));
+    let channels =
+        facts.channels.iter().map(|channel| (&channel.source, channel.receiver, channel.applier_running));
     (facts.writable(), channels.collect())
 }
 
-/// One server as watched by this node, besides its observation.
+/// The state that this node keeps for one server, apart from its observation.
 #[derive(Debug, Clone, Default)]
 pub struct Watch {
-    /// All that was seen in hand. A restart does not lower it: until it is held again the shrink shows (P6).
+    /// The GTID watermark: all transactions that the server was seen to have executed or received. A restart
+    /// does not lower it, so lost transactions remain detectable until the server has them again (P6).
     pub high_water: Option<GtidSet>,
-    /// Its present life.
+    /// The catch-up state of the server's current run.
     pub life: Option<Life>,
-    /// By what it is known again.
+    /// The facts by which the server is recognized.
     known: Known,
-    /// Whom it was bound to at the last look.
+    /// The identity that was expected at the last probe.
     bound: Option<Identity>,
     last_heard: Option<Heard>,
-    /// When it was asked what it answered last.
+    /// When the last successful probe began.
     pub asked_ms: Option<u64>,
     pause_seen_ms: Option<u64>,
-    /// Since when it is probed at its present pace.
+    /// When the probe interval last changed.
     rhythm_since_ms: u64,
-    /// End of this node's last short pause.
+    /// When this node's last short stall ended.
     resumed_ms: u64,
     /// Log index of the last `quorate confirm` that was taken into account.
     confirmed: Option<u64>,
 }
 
 impl Watch {
-    /// Begins at `now_ms`: the silence of a server that never answers counts from here.
+    /// Creates a watch that starts at `now_ms`. The silence of a server that never responds is counted from
+    /// then.
     pub fn begun(now_ms: u64) -> (Self, Observation) {
         (Self::default(), Observation { watched_since_ms: Some(now_ms), ..Observation::default() })
     }
 
-    /// It is probed at another pace from now on: gaps between answers that came before mean nothing.
-    pub fn begin_rhythm(&mut self, seen: &mut Observation, now_ms: u64) {
+    /// Notes a change of the probe interval, which makes earlier gaps between responses meaningless.
+    pub fn begin_rhythm(&mut self, observation: &mut Observation, now_ms: u64) {
         self.rhythm_since_ms = now_ms;
-        seen.recent_pause_ms = None;
+        observation.recent_pause_ms = None;
     }
 
     /// Handles an operator's `confirm` of this server, which may have been restored from a backup since it was last recognised. If
@@ -109,11 +113,11 @@ impl Watch {
         }
     }
 
-    /// Takes a finished attempt into `seen`. `expected` is what the server must say of itself, `channel` the one of
-    /// `facts` to be judged.
+    /// Applies a finished probe to `observation`. `expected` is the identity that the server must report, and
+    /// `channel` the replication channel in `facts` that belongs to the cluster.
     pub fn attempt(
         &mut self,
-        seen: &mut Observation,
+        observation: &mut Observation,
         ended_ms: u64,
         end: AttemptEnd,
         facts: Option<Arc<ServerFacts>>,
@@ -123,9 +127,11 @@ impl Watch {
         if let Some(expected) = expected
             && self.bound.as_ref().is_none_or(|bound| !bound.is_alike(expected))
         {
-            // Another server was confirmed as this member: what the last one held says nothing of it.
-            let rhythm_since_ms = self.rhythm_since_ms;
-            *self = Self { bound: Some(expected.clone()), rhythm_since_ms, ..Self::default() };
+            // A different server was confirmed as this member, so the previous server's history does not
+            // apply.
+            let interval_since_ms = self.rhythm_since_ms;
+            *self =
+                Self { bound: Some(expected.clone()), rhythm_since_ms: interval_since_ms, ..Self::default() };
         }
         let end = match (&facts, expected) {
             (Some(facts), Some(expected)) if self.known.who_answers(expected, facts) == Answerer::Another => {
@@ -133,82 +139,83 @@ impl Watch {
             }
             _ => end,
         };
-        seen.waiting_since_ms = None;
+        observation.waiting_since_ms = None;
         if let (AttemptEnd::Answered, Some(facts)) = (&end, facts) {
             self.known.learn(&facts);
-            self.answered(seen, ended_ms, facts, channel);
+            self.answered(observation, ended_ms, facts, channel);
         }
-        seen.last_attempt = Some((ended_ms, end));
+        observation.last_attempt = Some((ended_ms, end));
         if self.pause_seen_ms.is_some_and(|at| ended_ms.saturating_sub(at) > PAUSE_TOLD_MS) {
-            seen.recent_pause_ms = None;
+            observation.recent_pause_ms = None;
         }
     }
 
     fn answered(
         &mut self,
-        seen: &mut Observation,
+        observation: &mut Observation,
         at_ms: u64,
         facts: Arc<ServerFacts>,
         channel: Option<&Channel>,
     ) {
-        let last = seen.answered_ms.map(|last| last.max(self.rhythm_since_ms));
+        let last = observation.answered_ms.map(|last| last.max(self.rhythm_since_ms));
         if let Some(gap) = last.map(|last| at_ms.saturating_sub(last))
             && gap >= PAUSE_MS
         {
-            seen.recent_pause_ms = Some(gap);
+            observation.recent_pause_ms = Some(gap);
             self.pause_seen_ms = Some(at_ms);
         }
-        self.hear_source(seen, at_ms, channel);
+        self.hear_source(observation, at_ms, channel);
         self.raise_high_water(&facts);
-        if let Some(before) = seen.facts.as_ref().filter(|before| before.executed != facts.executed) {
-            seen.ack_wait_since_ms = None;
+        if let Some(before) = observation.facts.as_ref().filter(|before| before.executed != facts.executed) {
+            observation.ack_wait_since_ms = None;
             let is_comparable = before.executed.flavor() == facts.executed.flavor();
             let added = is_comparable.then(|| facts.executed.position().subtract(&before.executed));
-            seen.last_advance = added.map(|added| Advance { at_ms, added });
+            observation.last_advance = added.map(|added| Advance { at_ms, added });
         }
         let awaits_ack = facts.semi_sync.source_waiting > Some(0);
-        seen.ack_wait_since_ms = awaits_ack.then(|| seen.ack_wait_since_ms.unwrap_or(at_ms));
-        seen.boot = BootObservation::update(seen.boot, seen.facts.as_deref(), &facts);
-        seen.answered_ms = Some(at_ms);
-        seen.facts = Some(facts);
+        observation.ack_wait_since_ms = awaits_ack.then(|| observation.ack_wait_since_ms.unwrap_or(at_ms));
+        observation.boot = BootObservation::update(observation.boot, observation.facts.as_deref(), &facts);
+        observation.answered_ms = Some(at_ms);
+        observation.facts = Some(facts);
     }
 
-    /// When the receiver last proved that its source lives, and when it lost it.
-    fn hear_source(&mut self, seen: &mut Observation, at_ms: u64, channel: Option<&Channel>) {
+    /// Tracks when the receiver last showed that its source is alive, and when it lost the connection.
+    fn hear_source(&mut self, observation: &mut Observation, at_ms: u64, channel: Option<&Channel>) {
         let same_source = match (channel, &self.last_heard) {
             (Some(channel), Some(heard)) => heard.is_of(channel),
             (channel, heard) => channel.is_none() && heard.is_none(),
         };
         if !same_source {
-            // Another source: what was heard of the last one is no word about it.
-            seen.source_heard_ms = None;
-            seen.source_noticed_ms = None;
-            seen.source_lost_ms = None;
-            seen.receiver_idle = None;
+            // The source changed, so the evidence about the previous one does not apply.
+            observation.source_heard_ms = None;
+            observation.source_noticed_ms = None;
+            observation.source_lost_ms = None;
+            observation.receiver_idle = None;
             self.last_heard = None;
         }
         let Some(channel) = channel else { return };
         let moved = self.last_heard.as_ref().is_some_and(|heard| heard.moved(channel));
-        let idle = seen.receiver_idle.filter(|_| !moved);
+        let idle = observation.receiver_idle.filter(|_| !moved);
         let idle = idle.unwrap_or(ReceiverIdle { since_ms: at_ms, missing_since_ms: None });
-        seen.receiver_idle = (channel.receiver == Receiver::Running).then_some(idle);
+        observation.receiver_idle = (channel.receiver == Receiver::Running).then_some(idle);
         if channel.receiver == Receiver::Running {
-            seen.source_lost_ms = None;
+            observation.source_lost_ms = None;
             if moved {
-                seen.source_noticed_ms = Some(at_ms);
-                // It moved at some time since the last probe: the earliest is all that is proven.
-                let since = seen.answered_ms.unwrap_or(at_ms);
-                seen.source_heard_ms = seen.source_heard_ms.max(Some(since));
+                observation.source_noticed_ms = Some(at_ms);
+                // The receiver advanced at some point since the last probe. Only the earliest possible time
+                // is proven.
+                let since = observation.answered_ms.unwrap_or(at_ms);
+                observation.source_heard_ms = observation.source_heard_ms.max(Some(since));
             }
             if let Some(age) = channel.heartbeat_age_ms {
                 let heard = at_ms.saturating_sub(age);
-                seen.source_heard_ms = seen.source_heard_ms.max(Some(heard));
+                observation.source_heard_ms = observation.source_heard_ms.max(Some(heard));
             }
         } else {
             let by_connection = channel.receiver == Receiver::Connecting
                 || channel.receiver_error.as_ref().is_some_and(|(code, _)| is_connection_error(*code));
-            if by_connection && seen.source_lost_ms.is_none() {
-                seen.source_lost_ms = Some(at_ms);
+            if by_connection && observation.source_lost_ms.is_none() {
+                observation.source_lost_ms = Some(at_ms);
             }
         }
         if moved || self.last_heard.is_none() {
@@ -216,64 +223,68 @@ impl Watch {
         }
     }
 
-    /// On MariaDB what is received and not applied yet is told by where it ends: neither contains the other then.
+    /// Merges into the watermark instead of replacing it. MariaDB reports only the end position of received
+    /// but unapplied transactions, so neither of two readings need contain the other.
     fn raise_high_water(&mut self, facts: &ServerFacts) {
-        let in_hand = facts.in_hand();
+        let received = facts.in_hand();
         match &mut self.high_water {
-            Some(mark) => mark.merge(&in_hand),
-            None => self.high_water = Some(in_hand),
+            Some(watermark) => watermark.merge(&received),
+            None => self.high_water = Some(received),
         }
     }
 
-    /// Takes in what an answer that ended at `at_ms` says of its present life.
-    pub fn live(&mut self, facts: &ServerFacts, part: Part, at_ms: u64) {
+    /// Updates the catch-up state from a response that arrived at `at_ms`.
+    pub fn live(&mut self, facts: &ServerFacts, role: Part, at_ms: u64) {
         let had_passed = self.life.as_ref().is_some_and(Life::has_passed_goal);
-        Life::read(&mut self.life, facts, part, at_ms);
+        Life::read(&mut self.life, facts, role, at_ms);
         if !had_passed && self.life.as_ref().is_some_and(Life::has_passed_goal) {
-            // It holds all that it can have acknowledged: what it held beyond that, in an earlier life, nobody was promised.
+            // The server has everything that it can have acknowledged. Anything else it had before a restart
+            // was never promised to a client.
             self.high_water = Some(facts.in_hand());
         }
     }
 
-    /// What a voter is told when it asks; `None` for a server that never answered.
+    /// Returns the GTID watermark and catch-up state that are shared with other voters, or `None` if the
+    /// server never responded.
     pub fn mark(&self) -> Option<Remembered> {
         let since = self.life.as_ref().and_then(Life::caught_up_since);
         Some(Remembered { held: self.high_water.clone()?, caught_up: since.into_iter().collect() })
     }
 
-    /// This node has stood still for a moment, until `now_ms`: what it saw of a server that was well is no older than it was
-    /// when that began. So its own pause is nobody's silence.
-    pub fn postpone(&mut self, seen: &mut Observation, by_ms: u64, now_ms: u64) {
+    /// Shifts all timestamps forward after a short stall of this node that ended at `now_ms`, so that the
+    /// stall does not count as silence of the server.
+    pub fn postpone(&mut self, observation: &mut Observation, by_ms: u64, now_ms: u64) {
         let later = |at: &mut u64| *at = at.saturating_add(by_ms).min(now_ms);
         let times = [
-            &mut seen.answered_ms,
-            &mut seen.source_heard_ms,
-            &mut seen.source_noticed_ms,
-            &mut seen.source_lost_ms,
-            &mut seen.ack_wait_since_ms,
+            &mut observation.answered_ms,
+            &mut observation.source_heard_ms,
+            &mut observation.source_noticed_ms,
+            &mut observation.source_lost_ms,
+            &mut observation.ack_wait_since_ms,
             &mut self.pause_seen_ms,
         ];
-        if let Some(idle) = &mut seen.receiver_idle {
+        if let Some(idle) = &mut observation.receiver_idle {
             later(&mut idle.since_ms);
             idle.missing_since_ms.iter_mut().for_each(later);
         }
         times.into_iter().flatten().for_each(later);
-        seen.last_attempt.iter_mut().for_each(|(at, _)| later(at));
+        observation.last_attempt.iter_mut().for_each(|(at, _)| later(at));
         later(&mut self.rhythm_since_ms);
         self.resumed_ms = now_ms;
     }
 
-    /// Whether an attempt that began then and found no answer says nothing: this node was not there to hear one.
+    /// Returns whether a probe that began at `began_ms` overlapped a stall of this node. Its failure then
+    /// says nothing about the server.
     pub fn was_away(&self, began_ms: u64) -> bool {
         began_ms < self.resumed_ms
     }
 
-    /// Forgets what was open across this node's own pause, which ended at `now_ms`.
-    pub fn discard(&mut self, seen: &mut Observation, now_ms: u64) {
-        let (facts, access, boot) = (seen.facts.take(), seen.access.take(), seen.boot);
+    /// Discards the timing evidence after a stall of this node that ended at `now_ms`.
+    pub fn discard(&mut self, observation: &mut Observation, now_ms: u64) {
+        let (facts, access, boot) = (observation.facts.take(), observation.access.take(), observation.boot);
         // A commit that is still pending afterwards, at the same position, was pending throughout.
-        let pending_commits = std::mem::take(&mut seen.pending_commits);
-        *seen = Observation {
+        let pending_commits = std::mem::take(&mut observation.pending_commits);
+        *observation = Observation {
             facts,
             access,
             boot,
@@ -285,10 +296,10 @@ impl Watch {
     }
 }
 
-/// What only an inventory reads stays until the next one: it is taken over from the facts seen before.
-pub fn complete(seen: &Observation, mut facts: ServerFacts) -> ServerFacts {
-    if let Some(before) = &seen.facts {
-        // An inventory without one says that it has left its group.
+/// Fills in the facts that only an inventory reads from the previous observation.
+pub fn complete(observation: &Observation, mut facts: ServerFacts) -> ServerFacts {
+    if let Some(before) = &observation.facts {
+        // An inventory without a replication group means that the server has left it.
         if facts.durability.is_none() {
             facts.alliance = facts.alliance.or_else(|| before.alliance.clone());
         }
@@ -296,12 +307,12 @@ pub fn complete(seen: &Observation, mut facts: ServerFacts) -> ServerFacts {
         facts.replicas = facts.replicas.or_else(|| before.replicas.clone());
         facts.dump_clients = facts.dump_clients.or_else(|| before.dump_clients.clone());
         facts.durability = facts.durability.or(before.durability);
-        let told = before.claims.as_deref().unwrap_or_default();
+        let previous = before.claims.as_deref().unwrap_or_default();
         match &mut facts.claims {
             None => facts.claims.clone_from(&before.claims),
-            // What people call them is only read with an inventory.
+            // Only an inventory reads the markers' human-readable names.
             Some(claims) => claims.iter_mut().filter(|claim| claim.says.is_empty()).for_each(|claim| {
-                let known = told.iter().find(|known| known.is(claim));
+                let known = previous.iter().find(|known| known.is(claim));
                 claim.says = known.map(|known| known.says.clone()).unwrap_or_default();
             }),
         }
@@ -318,28 +329,28 @@ mod tests {
         model::{gtid::GtidSet, server::Flavor},
     };
 
-    /// A pause of this node makes what it saw old, not wrong, and is nobody's silence.
+    /// A stall of this node does not count as silence of the server.
     #[test]
     fn an_own_pause_is_no_silence_of_the_server() {
-        let (mut watch, mut seen) = Watch::begun(0);
-        let answers = |watch: &mut Watch, seen: &mut Observation, at_ms| {
+        let (mut watch, mut observation) = Watch::begun(0);
+        let respond = |watch: &mut Watch, observation: &mut Observation, at_ms| {
             let facts = Some(Arc::new(samples::facts(Flavor::MySql, 1)));
-            watch.attempt(seen, at_ms, AttemptEnd::Answered, facts, None, None);
+            watch.attempt(observation, at_ms, AttemptEnd::Answered, facts, None, None);
         };
-        answers(&mut watch, &mut seen, 1_000);
-        watch.postpone(&mut seen, 900, 2_000);
-        assert_eq!((seen.answered_ms, seen.facts.is_some()), (Some(1_900), true));
+        respond(&mut watch, &mut observation, 1_000);
+        watch.postpone(&mut observation, 900, 2_000);
+        assert_eq!((observation.answered_ms, observation.facts.is_some()), (Some(1_900), true));
         assert!(watch.was_away(1_990) && !watch.was_away(2_000));
-        answers(&mut watch, &mut seen, 2_010);
-        assert_eq!(seen.recent_pause_ms, None);
-        // More than there was is not taken out: nothing was seen in the future.
-        watch.postpone(&mut seen, 900, 2_100);
-        assert_eq!(seen.answered_ms, Some(2_100));
+        respond(&mut watch, &mut observation, 2_010);
+        assert_eq!(observation.recent_pause_ms, None);
+        // Timestamps are never shifted into the future.
+        watch.postpone(&mut observation, 900, 2_100);
+        assert_eq!(observation.answered_ms, Some(2_100));
     }
 
     #[test]
     fn the_first_reading_of_a_run_is_kept_until_the_server_restarts() {
-        let (mut watch, mut seen) = Watch::begun(0);
+        let (mut watch, mut observation) = Watch::begun(0);
         let mut reads = |started_at_s, uptime_s, read_only| {
             let facts = ServerFacts {
                 started_at_s: Some(started_at_s),
@@ -347,9 +358,9 @@ mod tests {
                 read_only,
                 ..samples::facts(Flavor::MySql, 1)
             };
-            watch.discard(&mut seen, 0);
-            watch.attempt(&mut seen, 100, AttemptEnd::Answered, Some(Arc::new(facts)), None, None);
-            seen.boot.map(|boot| (boot.uptime_s, boot.read_only))
+            watch.discard(&mut observation, 0);
+            watch.attempt(&mut observation, 100, AttemptEnd::Answered, Some(Arc::new(facts)), None, None);
+            observation.boot.map(|boot| (boot.uptime_s, boot.read_only))
         };
         assert_eq!(reads(1_000, 1, true), Some((1, true)));
         assert_eq!(reads(1_001, 2, false), Some((1, true)));
@@ -357,18 +368,25 @@ mod tests {
         assert_eq!(reads(1_050, 3, true), Some((3, true)), "another start time");
     }
 
-    /// A MariaDB replica stands behind a switchover that it has not applied up to, and loses its relay log: what it had received
-    /// is remembered, though no later reading contained the one before.
+    /// A MariaDB replica has not yet applied up to a switchover, and then loses its relay log. The watermark
+    /// keeps what it had received, although no reading contains the one before.
     #[test]
-    fn what_was_received_and_not_applied_is_remembered() {
+    fn the_watermark_keeps_received_but_unapplied_transactions() {
         let maria = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
-        let (mut watch, mut seen) = Watch::begun(0);
+        let (mut watch, mut observation) = Watch::begun(0);
         let mut reads = |executed, received| {
             let channel = Channel { received: maria(received), ..samples::channel(Flavor::MariaDb, 1) };
             let executed = maria(executed);
             let facts =
                 ServerFacts { executed, channels: vec![channel], ..samples::facts(Flavor::MariaDb, 3) };
-            watch.attempt(&mut seen, 100, AttemptEnd::Answered, Some(Arc::new(facts.clone())), None, None);
+            watch.attempt(
+                &mut observation,
+                100,
+                AttemptEnd::Answered,
+                Some(Arc::new(facts.clone())),
+                None,
+                None,
+            );
             (watch.mark(), facts)
         };
         reads("0-2-100", "0-2-114");

@@ -1,5 +1,5 @@
-//! The peer service of the node port: reads what another node asks, and writes what `Answers` says. The gate has let
-//! members in only.
+//! The gRPC peer service of the node port: decodes and validates requests, and passes them to `PeerHandler`.
+//! The gate has already rejected callers that are not members of the group.
 
 use std::time::Duration;
 
@@ -26,17 +26,16 @@ use crate::{
     },
 };
 
-/// Largest verdict: it goes into the log, with what a thousand replicas say.
+/// Maximum size of a verdict. It is stored in the log, and may carry evidence from a thousand replicas.
 const VERDICT_BYTES_MAX: usize = 256 * 1024;
-/// Longest `by` and `request_id`, as the API lets them in.
+/// Maximum lengths of `by` and `request_id`, the same as in the client API.
 const BY_MAX: usize = 160;
 const REQUEST_ID_MAX: usize = 64;
 
-/// The service.
+/// The gRPC peer service.
 pub struct PeerApi {
-    /// Who this node is.
     pub raft: Raft,
-    /// What it says.
+    /// The handler that executes the requests.
     pub answers: Answers,
 }
 
@@ -66,19 +65,18 @@ impl PeerService for PeerApi {
             let bytes = report.verdict_bytes.len();
             if bytes > VERDICT_BYTES_MAX {
                 return Err(Status::invalid_argument(format!(
-                    "a verdict of {bytes} bytes, {VERDICT_BYTES_MAX} are allowed"
+                    "a verdict of {bytes} bytes exceeds the limit of {VERDICT_BYTES_MAX}"
                 )));
             }
             let verdict: Verdict = decode(&report.verdict_bytes).map_err(Status::invalid_argument)?;
-            // A node speaks for itself only.
             let own = peer
                 .as_ref()
                 .is_some_and(|p| p.node_id == verdict.node && p.incarnation == verdict.incarnation);
             if !own {
-                return Err(Status::permission_denied("a node reports its own verdicts only"));
+                return Err(Status::permission_denied("a node may report its own verdicts only"));
             }
             if !self.raft.read(|state| state.clusters.contains_key(&verdict.cluster)) {
-                return Err(Status::not_found("this node knows no cluster of that id"));
+                return Err(Status::not_found("this node knows no cluster with that id"));
             }
             let since_ms = report.since_ms;
             let judged = report.stamp.map(|stamp| Judged { stamp: stamp.into(), since_ms });
@@ -145,11 +143,11 @@ impl PeerService for PeerApi {
 
     async fn submit(&self, request: Request<SubmitRequest>) -> Result<Response<SubmitResponse>, Status> {
         let request = request.into_inner();
-        for (name, text, most) in
+        for (name, text, max) in
             [("by", &request.by, BY_MAX), ("request_id", &request.request_id, REQUEST_ID_MAX)]
         {
-            if text.len() > most {
-                return Err(Status::invalid_argument(format!("`{name}` may have {most} characters")));
+            if text.len() > max {
+                return Err(Status::invalid_argument(format!("`{name}` is longer than {max} bytes")));
             }
         }
         let change = decode(&request.change_bytes).map_err(Status::invalid_argument)?;
