@@ -1,5 +1,5 @@
-//! Runs the hooks that policy puts before a change. `leader::consent` schedules those of an automatic failover itself, so that
-//! the leader's loop never waits for one.
+//! Runs the hooks that the policy requires before a change. The leader task schedules those of an automatic
+//! failover itself (`leader::hooks`), so that its loop never waits for one.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ fn dry_run(state: &State, change: &Change, node: u64, term: u64) -> Result<(), R
 
 async fn commit(tools: &Tools, term: u64, note: Change) {
     if let Err(error) = tools.group.propose(term, note, SELF, None).await {
-        tracing::info!(%error, "an event about a pre-hook was not committed");
+        tracing::info!(%error, "could not commit the event about a pre-hook");
     }
 }
 
@@ -92,12 +92,12 @@ pub fn run(
     let (tools, running, timeout_ms) = (tools.clone(), host.ask(&hook.command, input), hook.timeout_ms);
     async move {
         let result = tools.within(Duration::from_millis(timeout_ms), running).await;
-        result.unwrap_or_else(|| Said::Nothing(format!("no answer within {timeout_ms} ms")))
+        result.unwrap_or_else(|| Said::Nothing(format!("timed out after {timeout_ms} ms")))
     }
     .boxed()
 }
 
-/// Returns the veto of a hook, or else the alert to record if the change goes on although the hook failed.
+/// Returns the veto of a hook, or else the alert to record if the change continues although the hook failed.
 pub fn judge(
     hook: &PreHook,
     kind: ChangeKind,
@@ -113,10 +113,10 @@ pub fn judge(
         }
         Said::No(why) => return veto(why),
         Said::Nothing(why) if hook.unanswered == Unanswered::Refuse => {
-            return veto(format!("{why}, and policy says to refuse then"));
+            return veto(format!("{why}, and the policy refuses the change when a hook gives no result"));
         }
         Said::Nothing(why) => {
-            format!("pre-hook `{command}` did not answer: {why}; the change goes on, as policy says")
+            format!("pre-hook `{command}` gave no result: {why}; the policy allows the change to continue")
         }
     };
     tracing::warn!(%cluster, "{text}");

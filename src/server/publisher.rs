@@ -1,5 +1,6 @@
-//! The node that leads tells the sinks what happened: one task for each, so that one that hangs keeps nobody waiting. What
-//! each has taken is committed; whoever leads next goes on from there.
+//! Delivers events to the sinks (hooks, webhooks and stores) while this node is the leader. Each sink has its
+//! own task, so one that hangs delays no other. Each delivery is committed, so the next leader continues
+//! where this one stopped.
 
 mod deliveries;
 mod outlets;
@@ -25,38 +26,38 @@ use crate::{
     publish::DeliveryError,
 };
 
-/// Pause before a commit is tried again that nobody knows of.
+/// Delay before a failed commit or read barrier is retried.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Where events go. Dropping what `tell` returns ends it.
+/// The transport that delivers events to sinks. Dropping a returned future cancels the delivery.
 pub trait Tell: Send + Sync + 'static {
-    /// Tells a sink of an event, once; an error is one sentence.
+    /// Makes one attempt to deliver an event to a sink. The error is a human-readable message.
     fn tell(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), String>>;
     /// Delivers an event once, like `tell`. An error also says whether and when a retry can succeed.
     fn deliver(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), DeliveryError>> {
         self.tell(sink, next).map(|result| result.map_err(DeliveryError::from)).boxed()
     }
-    /// Makes right what a store shows of these primaries, whoever changed it.
+    /// Corrects a store's entries for these primaries, even if another program changed them.
     fn keep(&self, _sink: &Sink, _primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
         future::ready(Ok(())).boxed()
     }
 }
 
-/// Begins. While another node leads, or policy names no sink, it only waits.
-pub fn publish(tools: Tools, outlets: Arc<dyn Tell>) {
+/// Starts the publisher task. It is idle while another node is the leader or the policy has no sinks.
+pub fn publish(tools: Tools, transport: Arc<dyn Tell>) {
     let spawner = tools.clone();
-    spawner.start(Publisher { tools, outlets, at_work: BTreeMap::new(), of: (0, 0) }.run());
+    spawner.start(Publisher { tools, outlets: transport, at_work: BTreeMap::new(), of: (0, 0) }.run());
 }
 
 struct Publisher {
     tools: Tools,
     outlets: Arc<dyn Tell>,
     at_work: BTreeMap<String, Worker>,
-    /// The term and the version of the policy that `at_work` is right for.
+    /// The term and policy version for which `workers` were started.
     of: (u64, u64),
 }
 
-/// Somebody who tells one sink; gone with this.
+/// The delivery task of one sink, which is aborted when this is dropped.
 struct Worker {
     sink: Sink,
     _task: OwnedTask,
@@ -93,12 +94,12 @@ impl Publisher {
     }
 
     fn follow_policy(&mut self, term: u64) {
-        let of = (term, self.tools.read(|state| state.policy_version));
-        let before = std::mem::replace(&mut self.of, of);
-        if before == of {
+        let current = (term, self.tools.read(|state| state.policy_version));
+        let before = std::mem::replace(&mut self.of, current);
+        if before == current {
             return;
         }
-        // What was begun in another term commits nothing any more.
+        // Workers of an earlier term can no longer commit.
         if before.0 != term {
             self.at_work.clear();
         }
@@ -106,21 +107,21 @@ impl Publisher {
         self.at_work.retain(|name, worker| sinks.get(name) == Some(&worker.sink));
         for (name, sink) in sinks {
             if !self.at_work.contains_key(&name) {
-                let teller = Teller {
+                let sender = Teller {
                     tools: self.tools.clone(),
                     outlets: self.outlets.clone(),
                     name: name.clone(),
                     sink: sink.clone(),
                     term,
                 };
-                let task = OwnedTask(self.tools.start(teller.run()));
+                let task = OwnedTask(self.tools.start(sender.run()));
                 self.at_work.insert(name, Worker { sink, _task: task });
             }
         }
     }
 }
 
-/// Tells one sink, in one term.
+/// Delivers events to one sink during one term.
 #[derive(Clone)]
 struct Teller {
     tools: Tools,
@@ -132,7 +133,7 @@ struct Teller {
 
 impl Teller {
     async fn run(self) {
-        // What the last leader had told is known here once everything before this term is applied.
+        // The previous leader's deliveries are known only after all entries of earlier terms are applied.
         while self.tools.ports.log.read_barrier().await.is_err() {
             self.tools.sleep(AGAIN).await;
         }
@@ -142,12 +143,12 @@ impl Teller {
         }
     }
 
-    /// Until it is committed: in another term another node does this.
-    async fn record(&self, event: EventId, cluster: Option<ClusterId>, told: Told) {
+    /// Commits a delivery status, retrying until it succeeds or the task is aborted at the end of the term.
+    async fn record(&self, event: EventId, cluster: Option<ClusterId>, status: Told) {
         let sink = self.name.clone();
-        let change = Change::RecordTold { sink, event, cluster, told };
+        let change = Change::RecordTold { sink, event, cluster, told: status };
         while let Err(error) = self.tools.group.propose(self.term, change.clone(), SELF, None).await {
-            tracing::debug!(sink = self.name, %event, %error, "what a sink was told is not committed yet");
+            tracing::debug!(sink = self.name, %event, %error, "could not commit the delivery status of an event; will retry");
             self.tools.sleep(AGAIN).await;
         }
     }

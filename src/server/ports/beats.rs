@@ -1,5 +1,5 @@
-//! Reading of each watched server what policy `lag_by` names, once a second over a connection of its own: a locked table must
-//! not hold up a probe.
+//! Reads the heartbeat table or lag query that the policy's `lag_by` names, once a second on each watched
+//! server. It uses its own connection, so that a locked table cannot block a probe.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,16 +14,16 @@ use crate::{
     session::{Account, Purpose, ResultSet, Session, SessionError, SessionOptions},
 };
 
-/// From the end of one reading to the next.
+/// Interval from the end of one reading to the start of the next.
 const EVERY: Duration = Duration::from_secs(1);
-/// Bound of one.
+/// Timeout of one reading.
 const WITHIN: Duration = Duration::from_secs(2);
-/// Pause after one that failed.
+/// Interval after a failed reading.
 const AGAIN: Duration = Duration::from_secs(5);
-/// Longest reason that is kept.
+/// Maximum length of a stored error message.
 const WHY_MAX: usize = 200;
 
-/// Reads one server until it is dropped.
+/// Reads the lag source of one server until it is dropped.
 pub struct BeatReader(AbortHandle);
 
 impl Drop for BeatReader {
@@ -33,7 +33,7 @@ impl Drop for BeatReader {
 }
 
 impl BeatReader {
-    /// Begins; what is read goes to `events`.
+    /// Starts reading and sends the results to `events`.
     pub fn start(
         account: Arc<Account>,
         node: u64,
@@ -46,7 +46,7 @@ impl BeatReader {
             loop {
                 let began = Instant::now();
                 let read = read(&mut session, &account, node, &target, &source).await;
-                let pause = if read.is_ok() { EVERY } else { AGAIN };
+                let interval = if read.is_ok() { EVERY } else { AGAIN };
                 let outcome = Outcome::Beats(read.map_err(|error| tame(&error.to_string(), WHY_MAX)));
                 let (server, address) = (target.server.clone(), target.address.clone());
                 let event = ProbeEvent {
@@ -61,7 +61,7 @@ impl BeatReader {
                 if events.send(event).await.is_err() {
                     return;
                 }
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(interval).await;
             }
         };
         Self(tokio::spawn(work).abort_handle())
@@ -69,13 +69,13 @@ impl BeatReader {
 }
 
 async fn read(
-    held: &mut Option<Session>,
+    cached: &mut Option<Session>,
     account: &Account,
     node: u64,
     target: &ProbeTarget,
     source: &LagSource,
 ) -> Result<Beats, SessionError> {
-    let mut session = match held.take().filter(Session::is_open) {
+    let mut session = match cached.take().filter(Session::is_open) {
         Some(session) => session,
         None => Session::open(&target.address, account, &SessionOptions::new(Purpose::Probe, node)).await?,
     };
@@ -83,7 +83,7 @@ async fn read(
         true => Err(SessionError::Protocol("a binlog server has no tables".into())),
         false => session.run(&source.sql(), WITHIN).await,
     };
-    *held = Some(session);
+    *cached = Some(session);
     understood(source, sets?.last())
 }
 
@@ -93,10 +93,13 @@ fn understood(source: &LagSource, set: Option<&ResultSet>) -> Result<Beats, Sess
         let beat = |row: crate::session::Row<'_>| Some((row.number("server_id")?, row.number("beat_us")?));
         return Ok(Beats::Of(rows().filter_map(beat).collect()));
     }
-    let Some(told) = rows().next().and_then(|row| row.only()) else { return Ok(Beats::Behind(None)) };
-    match told.trim().parse::<f64>() {
+    let Some(value) = rows().next().and_then(|row| row.only()) else { return Ok(Beats::Behind(None)) };
+    match value.trim().parse::<f64>() {
         Ok(seconds) if seconds.is_finite() => Ok(Beats::Behind(Some(seconds.max(0.0) as u64))),
-        _ => Err(SessionError::Protocol(format!("policy's query answers `{}`, no number", tame(told, 40)))),
+        _ => Err(SessionError::Protocol(format!(
+            "the `lag_by` query returned `{}`, which is not a number",
+            tame(value, 40)
+        ))),
     }
 }
 
@@ -111,11 +114,16 @@ mod tests {
             ResultSet::new(columns.iter().map(|name| (*name).to_owned()).collect(), vec![texts])
         };
         let query = LagSource::Query("SELECT lag".into());
-        let said = |value| understood(&query, Some(&set(&["lag"], &[value])));
-        assert_eq!(said(Some("3.7")).unwrap(), Beats::Behind(Some(3)));
-        assert_eq!(said(Some("-1")).unwrap(), Beats::Behind(Some(0)));
-        assert_eq!(said(None).unwrap(), Beats::Behind(None));
-        assert!(said(Some("soon")).unwrap_err().to_string().contains("`soon`, no number"));
+        let parse = |value| understood(&query, Some(&set(&["lag"], &[value])));
+        assert_eq!(parse(Some("3.7")).unwrap(), Beats::Behind(Some(3)));
+        assert_eq!(parse(Some("-1")).unwrap(), Beats::Behind(Some(0)));
+        assert_eq!(parse(None).unwrap(), Beats::Behind(None));
+        assert!(
+            parse(Some("`soon`, which is not a number"))
+                .unwrap_err()
+                .to_string()
+                .contains("`soon`, no number")
+        );
         let table = LagSource::Table("a.b".into());
         let rows = set(&["server_id", "beat_us"], &[Some("7"), Some("-5")]);
         assert_eq!(understood(&table, Some(&rows)).unwrap(), Beats::Of([(7, -5)].into()));

@@ -1,7 +1,7 @@
-//! The clocks of this process, and the notice that it has slept.
+//! The real process's clocks and its stall detector.
 //!
-//! Monotonic milliseconds order what one process does. CLOCK_BOOTTIME carries log time on (P10): it goes on while the
-//! machine is suspended. Wall time is for display.
+//! Monotonic time orders events within the process. CLOCK_BOOTTIME advances log time (P10), because it keeps
+//! running while the machine is suspended. Wall time is only for display.
 
 use std::{
     sync::Arc,
@@ -15,12 +15,12 @@ use tokio::sync::watch;
 use super::{Host, Said};
 use crate::{core::publish::Next, executor::Pulse, model::sinks::Destination, server::publisher::Outlets};
 
-/// How late the process' own loop may be before what it observes cannot be trusted.
+/// Event loop delay above which the process counts as stalled and its observations are not trusted.
 const LATE: Duration = Duration::from_millis(200);
-/// How often that is checked.
+/// Interval at which the delay is checked.
 const BEAT: Duration = Duration::from_millis(25);
 
-/// This process on this machine.
+/// The [`Host`] of a real process.
 pub struct Machine {
     began: Instant,
     pulse: Arc<Pulse>,
@@ -28,9 +28,10 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Its monotonic milliseconds count from now. It beats `pulse` once somebody watches its pauses.
-    pub fn new(pulse: Arc<Pulse>, outlets: Arc<Outlets>) -> Self {
-        Self { began: Instant::now(), pulse, outlets }
+    /// Creates a host whose monotonic clock starts now. It starts feeding `stall_detector` when
+    /// [`Host::pauses`] is called.
+    pub fn new(stall_detector: Arc<Pulse>, sink_endpoints: Arc<Outlets>) -> Self {
+        Self { began: Instant::now(), pulse: stall_detector, outlets: sink_endpoints }
     }
 }
 
@@ -86,8 +87,9 @@ fn millis(clock: ClockId) -> u64 {
     (time.tv_sec as u64).saturating_mul(1_000) + time.tv_nsec as u64 / 1_000_000
 }
 
-/// A pause is a loop that ran late by more than 200 ms, or BOOTTIME and MONOTONIC apart.
-fn watch_pauses(began: Instant, pulse: Arc<Pulse>) -> watch::Receiver<u64> {
+/// Detects stalls: the event loop ran more than 200 ms late, or CLOCK_BOOTTIME drifted from CLOCK_MONOTONIC
+/// because the machine was suspended.
+fn watch_pauses(began: Instant, stall_detector: Arc<Pulse>) -> watch::Receiver<u64> {
     let (tx, rx) = watch::channel(0);
     let skew_now = move || millis(ClockId::Boottime).saturating_sub(began.elapsed().as_millis() as u64);
     tokio::spawn(async move {
@@ -97,10 +99,14 @@ fn watch_pauses(began: Instant, pulse: Arc<Pulse>) -> watch::Receiver<u64> {
             let late = last.elapsed().saturating_sub(BEAT);
             let skew_now = skew_now();
             let slept = skew_now.abs_diff(skew) > LATE.as_millis() as u64;
-            pulse.beat(late > LATE || slept);
+            stall_detector.beat(late > LATE || slept);
             if late > LATE || slept {
                 let late_ms = late.as_millis() as u64;
-                tracing::warn!(late_ms, slept, "this node paused: its own silence is nobody else's");
+                tracing::warn!(
+                    late_ms,
+                    slept,
+                    "this node paused: probe timeouts during the stall are not counted against servers"
+                );
                 tx.send_modify(|total| *total += late_ms);
             }
             (last, skew) = (Instant::now(), skew_now);

@@ -1,4 +1,5 @@
-//! The inspection of each watched server: at once, and with each inventory. A failed one changes nothing of what is known.
+//! Tests the grants and logins that a failover needs on each watched server, at first and then at every
+//! inventory interval. A failed inspection leaves the previous result in place.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,14 +16,15 @@ use crate::{
     session::SessionError,
 };
 
-/// Inspections of one node at a time: each takes two logins.
+/// Maximum number of concurrent inspections per node. Each needs two logins.
 const AT_ONCE: usize = 8;
-/// Bound of one.
+/// Timeout of one inspection.
 const WITHIN: Duration = Duration::from_secs(3);
-/// Pause after one that failed, or found a grant missing, where the inventory is not due sooner.
+/// Interval after an inspection that failed or found a missing grant, unless the inventory interval is
+/// shorter.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// The places for inspections.
+/// The permits that limit concurrent inspections.
 #[derive(Debug, Clone)]
 pub struct Places(Arc<Semaphore>);
 
@@ -46,34 +48,35 @@ impl Drop for Inspector {
 }
 
 impl Inspector {
-    /// Begins; what is found goes to `events`.
+    /// Starts inspecting and sends the results to `events`.
     pub fn start(
         executor: Arc<Executor>,
-        places: Places,
+        permits: Places,
         target: ProbeTarget,
-        every: Duration,
+        interval: Duration,
         events: mpsc::Sender<ProbeEvent>,
     ) -> Self {
-        let (every, mut pause) = watch::channel(every);
-        let now = Arc::new(Notify::new());
-        let asked = now.clone();
+        let (interval, mut interval_updates) = watch::channel(interval);
+        let trigger = Arc::new(Notify::new());
+        let triggered = trigger.clone();
         let work = async move {
-            let (mut by_person, mut timed_out) = (false, false);
+            let (mut is_requested, mut timed_out) = (false, false);
             loop {
-                let Ok(place) = places.0.acquire().await else { return };
+                let Ok(permit) = permits.0.acquire().await else { return };
                 let began = Instant::now();
                 // Inspections that hang must not pile up on the server.
                 let found = match timed_out && executor.has_hung_reads(&target.address, WITHIN).await {
                     true => Err(SessionError::Silent { awaited: "answer", after: WITHIN }),
-                    false => executor.inspect(&target.address, by_person, WITHIN).await,
+                    false => executor.inspect(&target.address, is_requested, WITHIN).await,
                 };
                 timed_out = matches!(found, Err(SessionError::Silent { awaited: "answer", .. }));
-                drop(place);
-                let every = *pause.borrow_and_update();
+                drop(permit);
+                let interval = *interval_updates.borrow_and_update();
                 let next = match found {
                     Ok(found) => {
-                        // What is being mended is seen mended soon.
-                        let every = if grants::missing(&found).is_empty() { every } else { AGAIN.min(every) };
+                        // Retry soon, so that an operator's fix shows up quickly.
+                        let interval =
+                            if grants::missing(&found).is_empty() { interval } else { AGAIN.min(interval) };
                         let (server, address) = (target.server.clone(), target.address.clone());
                         let (ended, outcome) = (Instant::now(), Outcome::Inspected(found));
                         let event =
@@ -81,18 +84,18 @@ impl Inspector {
                         if events.send(event).await.is_err() {
                             return;
                         }
-                        every
+                        interval
                     }
-                    Err(_) => AGAIN.min(every),
+                    Err(_) => AGAIN.min(interval),
                 };
-                by_person = tokio::select! {
-                    () = asked.notified() => true,
+                is_requested = tokio::select! {
+                    () = triggered.notified() => true,
                     () = tokio::time::sleep(next) => false,
-                    Ok(()) = pause.changed() => false,
+                    Ok(()) = interval_updates.changed() => false,
                 };
             }
         };
-        Self { every, now, task: tokio::spawn(work).abort_handle() }
+        Self { every: interval, now: trigger, task: tokio::spawn(work).abort_handle() }
     }
 
     /// Inspects now.
@@ -100,8 +103,8 @@ impl Inspector {
         self.now.notify_one();
     }
 
-    /// Changes how often.
-    pub fn set(&self, every: Duration) {
-        self.every.send_if_modified(|now| std::mem::replace(now, every) != every);
+    /// Changes the inspection interval.
+    pub fn set(&self, interval: Duration) {
+        self.every.send_if_modified(|current| std::mem::replace(current, interval) != interval);
     }
 }

@@ -1,4 +1,4 @@
-//! The log, as Raft keeps it.
+//! Implements the `Log` port with Raft.
 
 use futures::future::{BoxFuture, FutureExt as _};
 use tokio::sync::watch;

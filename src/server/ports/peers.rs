@@ -1,4 +1,4 @@
-//! The other nodes, over the peer service of the node port (`quorate.node.v1`).
+//! Implements the `Peers` port with the gRPC peer service of the node port (`quorate.node.v1`).
 
 use futures::future::{BoxFuture, FutureExt as _};
 use tonic::{Response, Status};
@@ -19,14 +19,14 @@ use crate::{
     raft::{PeerChannel, Raft},
 };
 
-/// The members of this node's group.
+/// A client for the other nodes of the group.
 #[derive(Clone)]
 pub struct GrpcPeers {
     raft: Raft,
 }
 
 impl GrpcPeers {
-    /// Those that the membership of `raft` names.
+    /// Creates a client for the nodes in `raft`'s membership.
     pub fn new(raft: Raft) -> Self {
         Self { raft }
     }
@@ -87,12 +87,14 @@ impl Peers for GrpcPeers {
         let request = DeadSourcesRequest { cluster: cluster.0 };
         let client = self.client(node);
         async move {
-            let said = said(client?.dead_sources(request).await)?;
+            let response = said(client?.dead_sources(request).await)?;
             let dead =
-                said.servers.into_iter().map(|server| (Code::DeadIntermediateSource, ServerId(server)));
-            // What a newer node calls by a name unknown here is nothing that this one could mend.
-            let others = said.others.into_iter();
-            let others = others.filter_map(|of| Some((Code::from_name(&of.code)?, ServerId(of.server))));
+                response.servers.into_iter().map(|server| (Code::DeadIntermediateSource, ServerId(server)));
+            // Skip codes that only a newer node knows, because this node could not repair them.
+            let others = response
+                .others
+                .into_iter()
+                .filter_map(|problem| Some((Code::from_name(&problem.code)?, ServerId(problem.server))));
             Ok(dead.chain(others).collect())
         }
         .boxed()
@@ -134,8 +136,8 @@ impl Peers for GrpcPeers {
             SubmitRequest { change_bytes: encode(&change), by, request_id: request_id.unwrap_or_default() };
         let client = self.client(node);
         async move {
-            let answer = said(client?.submit(request).await)?;
-            Ok((answer.index, decode(&answer.outcome_bytes)?))
+            let response = said(client?.submit(request).await)?;
+            Ok((response.index, decode(&response.outcome_bytes)?))
         }
         .boxed()
     }
@@ -153,17 +155,17 @@ impl From<v1::Stamp> for Stamp {
     }
 }
 
-/// The answer, or the peer's words why there is none.
-fn said<T>(answer: Result<Response<T>, Status>) -> Result<T, String> {
-    answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
+/// Returns the response's message, or the peer's error text.
+fn said<T>(response: Result<Response<T>, Status>) -> Result<T, String> {
+    response.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
 
-/// MessagePack with named fields, for payloads between nodes.
+/// Encodes a payload between nodes as MessagePack with named fields.
 pub fn encode<T: serde::Serialize>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).expect("plain values of the core serialise")
+    rmp_serde::to_vec_named(value).expect("core types always serialize")
 }
 
-/// Reads what [`encode`] wrote; the error says what does not fit. Peers' bytes are never asserted on.
+/// Decodes a payload from [`encode`]. Malformed input from a peer is an error, never a panic.
 pub fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    rmp_serde::from_slice(bytes).map_err(|e| format!("a peer's message does not decode: {e}"))
+    rmp_serde::from_slice(bytes).map_err(|e| format!("cannot decode a message from another node: {e}"))
 }

@@ -1,4 +1,4 @@
-//! The database servers over their own protocol: probers, single readings, the executor.
+//! Implements the `Servers` port over the MySQL protocol: probers, single readings and the executor.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,12 +28,12 @@ use crate::{
     session::{Account, Purpose, ReadError, Session, SessionOptions},
 };
 
-/// Bound of reading one server.
+/// Timeout for reading one server.
 const READ: Duration = Duration::from_secs(3);
-/// Bound of looking through its binlogs.
+/// Timeout for searching a server's binlogs.
 const TRAIL: Duration = Duration::from_secs(8);
 
-/// The servers this node's account can log in to.
+/// Access to real database servers with this node's account.
 pub struct SqlServers {
     executor: Arc<Executor>,
     places: Places,
@@ -43,7 +43,8 @@ pub struct SqlServers {
 }
 
 impl SqlServers {
-    /// Probes and reads as `account`, for node `node`; steps are `executor`'s. `only_observed`: none of them changes anything.
+    /// Creates the port for `node`. It probes and reads as `account`, and runs steps with `executor`. With
+    /// `only_observed`, steps that would change a server are refused.
     pub fn new(executor: Executor, account: Account, node: u64, only_observed: bool) -> Self {
         let (executor, account) = (Arc::new(executor), Arc::new(account));
         Self { executor, places: Places::default(), account, node, only_observed }
@@ -57,9 +58,14 @@ impl Servers for SqlServers {
         settings: ProbeSettings,
         events: mpsc::Sender<ProbeEvent>,
     ) -> Box<dyn Probe> {
-        let (every, tell) = (settings.inventory_interval, events.clone());
-        let inspector =
-            Inspector::start(self.executor.clone(), self.places.clone(), target.clone(), every, tell);
+        let (interval, inspection_events) = (settings.inventory_interval, events.clone());
+        let inspector = Inspector::start(
+            self.executor.clone(),
+            self.places.clone(),
+            target.clone(),
+            interval,
+            inspection_events,
+        );
         let (account, node) = (self.account.clone(), self.node);
         let probe = probe::spawn(target.clone(), account.clone(), node, settings, events.clone());
         Box::new(Watched { probe, inspector, beats: None, account, node, target, events })
@@ -164,7 +170,7 @@ impl Servers for SqlServers {
     }
 }
 
-/// A prober, and beside it the inspection of what a failover will use there, and the heartbeat.
+/// One server's prober, together with its inspector and heartbeat reader.
 struct Watched {
     probe: ProbeHandle,
     inspector: Inspector,

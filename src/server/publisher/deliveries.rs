@@ -1,7 +1,8 @@
 //! Delivers events to a command, a webhook or a hook list.
 //!
-//! The events of each cluster are delivered in order. While an event waits for its retry, the other clusters go on. A command or
-//! a webhook gets one attempt at a time, and a hook list runs for several clusters at once.
+//! The events of each cluster are delivered in order. While an event waits for its retry, other clusters
+//! continue. A command or a webhook gets one attempt at a time, and a hook list runs for several clusters at
+//! once.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -26,7 +27,7 @@ use crate::{
     publish::DeliveryError,
 };
 
-/// How long an event that was given up stays a problem, unless a later one of its kind is delivered.
+/// How long an abandoned event is reported as a problem, unless a later one of its kind is delivered.
 const GIVEN_UP_SHOWN_MS: u64 = 3_600_000;
 /// The interval at which such problems are checked for expiry.
 const EXPIRY_INTERVAL_MS: u64 = 60_000;
@@ -43,7 +44,8 @@ pub(super) struct Deliveries {
     seen: EventId,
     /// The end of the receiver's last `Retry-After`.
     paused_until_ms: u64,
-    /// The events that were given up and are still problems, with the time at which that was first seen.
+    /// The abandoned events that are still reported as problems, each with the time at which it was first
+    /// noticed.
     given_up: BTreeMap<EventId, u64>,
     expire_at_ms: u64,
 }
@@ -61,7 +63,7 @@ struct Delivery {
     next: Next,
     /// The recipients that are not done yet.
     recipients: VecDeque<Recipient>,
-    /// The errors of the recipients that were given up.
+    /// The errors of the recipients for which delivery was abandoned.
     failures: Vec<String>,
     retry: Option<Retry>,
     /// The end of the `Retry-After` of the last attempt.
@@ -91,12 +93,13 @@ impl Delivery {
 }
 
 impl Deliveries {
-    pub(super) fn new(teller: Teller) -> Self {
-        let seen = teller.tools.read(|state| state.cursors.get(&teller.name).copied().unwrap_or_default());
+    pub(super) fn new(sender: Teller) -> Self {
+        let last_scanned =
+            sender.tools.read(|state| state.cursors.get(&sender.name).copied().unwrap_or_default());
         Self {
-            teller,
+            teller: sender,
             queues: BTreeMap::new(),
-            seen,
+            seen: last_scanned,
             paused_until_ms: 0,
             given_up: BTreeMap::new(),
             expire_at_ms: 0,
@@ -147,7 +150,8 @@ impl Deliveries {
         self.seen = state.audit.back().map_or(self.seen, |last| last.id().max(self.seen));
     }
 
-    /// Returns the queue whose turn is next, and when. Among those that are due, it has the oldest event.
+    /// Returns the queue to serve next, and when it is due. Among queues that are due, it is the one with the
+    /// oldest event.
     fn first_due(&self, state: &State, now_ms: u64) -> Option<(u64, Option<ClusterId>)> {
         let heads = self.queues.iter().filter(|(_, queue)| !queue.is_running).map(|(cluster, queue)| {
             let waiting = queue.current.as_ref().filter(|delivery| !delivery.is_superseded(state));
@@ -175,7 +179,7 @@ impl Deliveries {
         let delivery = queue.current.take().or_else(|| self.teller.tools.read(new));
         queue.is_running = true;
         if delivery.is_none() {
-            tracing::warn!(sink = self.teller.name, %event, "an event left the audit log before it was delivered");
+            tracing::warn!(sink = self.teller.name, %event, "an event was trimmed from the audit log before it could be delivered");
             self.remove_first(&cluster);
         }
         delivery
@@ -201,12 +205,12 @@ impl Deliveries {
         }
     }
 
-    /// Ends the problems of events that were given up long ago. A rare event, such as a failover, may have no successor that
-    /// would end them.
+    /// Clears the problems of events that were abandoned long ago. A rare event, such as a failover, may have
+    /// no successor whose delivery would clear them.
     async fn expire_problems(&mut self, now_ms: u64) {
         self.expire_at_ms = now_ms + EXPIRY_INTERVAL_MS;
         let name = &self.teller.name;
-        let shown: BTreeMap<EventId, Option<ClusterId>> = self.teller.tools.read(|state| {
+        let reported: BTreeMap<EventId, Option<ClusterId>> = self.teller.tools.read(|state| {
             let group_event = state.sink_progress.get(name).and_then(|progress| progress.failed_group_event);
             let failures = state.clusters.values().filter_map(|cluster| {
                 let event = cluster.untold.get(name)?.event;
@@ -214,8 +218,8 @@ impl Deliveries {
             });
             failures.filter(|(event, cluster)| state.is_handled(name, cluster.as_ref(), *event)).collect()
         });
-        self.given_up.retain(|event, _| shown.contains_key(event));
-        for (event, cluster) in shown {
+        self.given_up.retain(|event, _| reported.contains_key(event));
+        for (event, cluster) in reported {
             if now_ms - *self.given_up.entry(event).or_insert(now_ms) >= GIVEN_UP_SHOWN_MS {
                 self.teller.record(event, cluster, Told::Taken).await;
             }
@@ -255,7 +259,7 @@ impl Teller {
             if !self.sink.hooks().is_empty() {
                 error.why = format!("hook `{}`: {}", to.name(), error.why);
             }
-            tracing::warn!(sink = self.name, %event, why = error.why, "a sink did not take an event");
+            tracing::warn!(sink = self.name, %event, why = error.why, "could not deliver an event to a sink");
             let may_retry = recipient.on_failure == OnFailure::Retry && !error.is_permanent;
             if may_retry && self.schedule_retry(delivery, &error, began_ms).await {
                 return;
@@ -270,12 +274,14 @@ impl Teller {
 
     async fn attempt(&self, Recipient { sink, .. }: &Recipient, next: Next) -> Result<(), DeliveryError> {
         let attempt = self.outlets.deliver(sink, next);
-        let late =
-            || Err(format!("{} did not end within {} ms, and was ended", sink.to, sink.timeout_ms).into());
+        let late = || {
+            Err(format!("{} did not finish within {} ms and was cancelled", sink.to, sink.timeout_ms).into())
+        };
         self.tools.within(Duration::from_millis(sink.timeout_ms), attempt).await.unwrap_or_else(late)
     }
 
-    /// Schedules the next attempt and reports a failure that has lasted. Returns false if the time for retries is over.
+    /// Schedules the next attempt and reports a persistent failure. Returns false if the time for retries is
+    /// over.
     async fn schedule_retry(&self, delivery: &mut Delivery, error: &DeliveryError, began_ms: u64) -> bool {
         let (sink, now_ms) = (&self.sink, self.tools.now_ms());
         let retry = delivery.retry.get_or_insert(Retry { began_ms, ..Retry::default() });

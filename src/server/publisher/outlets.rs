@@ -1,4 +1,5 @@
-//! What policy's sinks are on this node, by its own file.
+//! Resolves the sinks that the policy names to the commands, webhooks and stores in this node's configuration
+//! file.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +26,7 @@ use crate::{
     server::ports::Said,
 };
 
-/// The commands, webhooks and stores of this node's file.
+/// The commands, webhooks and stores of this node's configuration file.
 #[derive(Default)]
 pub struct Outlets(RwLock<Arc<Endpoints>>);
 
@@ -36,12 +37,11 @@ struct Endpoints {
     inheritance: Inheritance,
     webhooks: BTreeMap<String, (config::Webhook, WebhookClient)>,
     stores: BTreeMap<String, StoreClient>,
-    /// This node, as hooks of orchestrator call it.
+    /// This node's host name, as passed to orchestrator-style hooks.
     host: String,
 }
 
 impl Outlets {
-    /// As the file says.
     pub fn of(config: &Config) -> Self {
         Self(RwLock::new(Arc::new(Endpoints::of(config))))
     }
@@ -69,11 +69,11 @@ impl Outlets {
         }
     }
 
-    /// Asks a program, whose exit status is its answer.
-    pub fn ask(&self, name: &str, question: Next) -> BoxFuture<'static, Said> {
+    /// Runs a command as a hook. Its exit status decides the result.
+    pub fn ask(&self, name: &str, event: Next) -> BoxFuture<'static, Said> {
         let (endpoints, name) = (self.current(), name.to_owned());
         async move {
-            match endpoints.run(&name, question).await {
+            match endpoints.run(&name, event).await {
                 Ok(Ok(())) => Said::Yes,
                 Ok(Err(why)) => Said::No(why),
                 Err(why) => Said::Nothing(why),
@@ -106,7 +106,7 @@ impl Endpoints {
     }
 
     fn lacks(&self, section: &str, name: &str) -> String {
-        format!("`[{section}]` in the file of the node that leads, {}, has no `{name}`", self.host)
+        format!("`[{section}]` in the configuration file of the leader ({}) has no `{name}`", self.host)
     }
 
     /// Runs a command. The outer error means that it has no exit status.
@@ -115,21 +115,21 @@ impl Endpoints {
     }
 
     fn program(&self, name: &str, mut next: Next) -> Result<Program, String> {
-        let Some(words @ [path, ..]) = self.commands.get(name).map(Vec::as_slice) else {
+        let Some(argv @ [path, ..]) = self.commands.get(name).map(Vec::as_slice) else {
             return Err(self.lacks("commands", name));
         };
         next.names.on(&self.host);
         let Next { event, names, .. } = &next;
         let mut environment: Vec<(String, String)> =
             names.environment().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let (script, is_forwarded) = (shell::script_index(words), shell::forwards_to_shell(words));
+        let (script, is_forwarded) = (shell::script_index(argv), shell::forwards_to_shell(argv));
         let mut arguments = Vec::new();
-        for (index, word) in words.iter().enumerate().skip(1) {
+        for (index, argument) in argv.iter().enumerate().skip(1) {
             if is_forwarded {
-                arguments.push(names.fill(word, shell::sanitize));
+                arguments.push(names.fill(argument, shell::sanitize));
             } else if script == Some(index) {
                 // A shell would execute a value that is pasted into its script, so the script refers to variables instead.
-                let bound = shell::bind(word, |name| names.value(name).map(str::to_owned));
+                let bound = shell::bind(argument, |name| names.value(name).map(str::to_owned));
                 arguments.push(if shell::is_shell(path) {
                     bound.script.clone()
                 } else {
@@ -137,7 +137,7 @@ impl Endpoints {
                 });
                 environment.extend(bound.variables);
             } else {
-                arguments.push(names.fill(word, str::to_owned));
+                arguments.push(names.fill(argument, str::to_owned));
             }
         }
         let input = serde_json::to_vec(event).map_err(|error| error.to_string())?;
@@ -159,7 +159,7 @@ impl Endpoints {
         let store = self.stores.get(name).ok_or_else(|| self.lacks("stores", name))?;
         for primary in primaries {
             if store.keep(&primary).await? {
-                tracing::info!(cluster = primary.cluster, primary = %primary.address, "a store shows the primary");
+                tracing::info!(cluster = primary.cluster, primary = %primary.address, "wrote the cluster's primary to the store");
             }
         }
         Ok(())
@@ -176,7 +176,7 @@ fn store_client(store: &config::Store) -> StoreClient {
     StoreClient::new(Store { kind, urls, prefix, login, ca }, store.certificate(), timeout)
 }
 
-/// A value between the quotes of a JSON text.
+/// Escapes a value for use inside a JSON string.
 fn inside_quotes(value: &str) -> String {
     let quoted = serde_json::Value::from(value).to_string();
     quoted[1..quoted.len() - 1].to_owned()

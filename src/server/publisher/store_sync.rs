@@ -28,15 +28,16 @@ use crate::{
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of clusters that a sweep checks at the same time.
 const SWEEP_CONCURRENCY: usize = 8;
-/// The age up to which a new leader takes an event for one that its predecessor may not have published, in log time.
+/// A new leader republishes events up to this age in log time, because its predecessor may not have published
+/// them.
 const RECENT_MS: u64 = 60_000;
 
-pub(super) async fn run(teller: Teller) {
-    let _sweep = OwnedTask(teller.tools.start(sweep(teller.clone())));
-    let mut applied = teller.tools.ports.log.applied();
-    let (mut known, mut seen) = teller.tools.read(|state| {
+pub(super) async fn run(sender: Teller) {
+    let _sweep = OwnedTask(sender.tools.start(sweep(sender.clone())));
+    let mut applied = sender.tools.ports.log.applied();
+    let (mut known, mut last_scanned) = sender.tools.read(|state| {
         let known: BTreeMap<ClusterId, Primary> =
-            state.clusters.keys().filter_map(|id| Some((id.clone(), teller.primary(state, id)?))).collect();
+            state.clusters.keys().filter_map(|id| Some((id.clone(), sender.primary(state, id)?))).collect();
         let old = state.audit.iter().rev().find(|entry| entry.at_ms + RECENT_MS < state.log_time_ms);
         (known, old.map(|entry| entry.id()).unwrap_or_default())
     });
@@ -44,24 +45,24 @@ pub(super) async fn run(teller: Teller) {
     loop {
         applied.mark_unchanged();
         let mut changed = BTreeSet::new();
-        teller.tools.read(|state| {
-            for entry in state.audit.iter().rev().take_while(|entry| entry.id() > seen) {
+        sender.tools.read(|state| {
+            for entry in state.audit.iter().rev().take_while(|entry| entry.id() > last_scanned) {
                 let Some(id) = &entry.cluster else { continue };
-                let Some(primary) = teller.primary(state, id) else {
+                let Some(primary) = sender.primary(state, id) else {
                     known.remove(id);
                     continue;
                 };
                 let before = known.insert(id.clone(), primary.clone());
-                if before != Some(primary) || state.concerns(&teller.sink, entry) {
+                if before != Some(primary) || state.concerns(&sender.sink, entry) {
                     changed.insert(id.clone());
                 }
             }
-            seen = state.audit.back().map_or(seen, |last| last.id());
+            last_scanned = state.audit.back().map_or(last_scanned, |last| last.id());
         });
         writers.retain(|_, writer| !writer.0.is_finished());
         for id in changed {
             // This cancels the writer of the cluster's previous primary.
-            writers.insert(id.clone(), OwnedTask(teller.tools.start(write(teller.clone(), id))));
+            writers.insert(id.clone(), OwnedTask(sender.tools.start(write(sender.clone(), id))));
         }
         if applied.changed().await.is_err() {
             return;
@@ -69,46 +70,46 @@ pub(super) async fn run(teller: Teller) {
     }
 }
 
-/// Publishes the primary of one cluster, with retries. After `give_up_after_ms`, only the sweep goes on.
-async fn write(teller: Teller, id: ClusterId) {
-    let began_ms = teller.tools.now_ms();
+/// Publishes the primary of one cluster, with retries. After `give_up_after_ms`, only the sweep keeps trying.
+async fn write(sender: Teller, id: ClusterId) {
+    let began_ms = sender.tools.now_ms();
     for attempts in 1.. {
-        let Err(why) = teller.publish(&id).await else { return };
+        let Err(why) = sender.publish(&id).await else { return };
         let Verdict::Again { pause_ms, problem } =
-            retry::after(&teller.sink, attempts, teller.tools.now_ms() - began_ms)
+            retry::after(&sender.sink, attempts, sender.tools.now_ms() - began_ms)
         else {
-            return teller.record_health(&id, Some(why)).await;
+            return sender.record_health(&id, Some(why)).await;
         };
         if problem {
-            teller.record_health(&id, Some(why)).await;
+            sender.record_health(&id, Some(why)).await;
         }
-        teller.tools.sleep(Duration::from_millis(pause_ms)).await;
+        sender.tools.sleep(Duration::from_millis(pause_ms)).await;
     }
 }
 
 /// Checks every cluster periodically. A failure is a problem if it is the second in a row, or if the attempt took long.
-async fn sweep(teller: Teller) {
+async fn sweep(sender: Teller) {
     let mut failed: BTreeSet<ClusterId> = BTreeSet::new();
     loop {
-        let clusters: Vec<ClusterId> = teller.tools.read(|state| state.clusters.keys().cloned().collect());
+        let clusters: Vec<ClusterId> = sender.tools.read(|state| state.clusters.keys().cloned().collect());
         let checks = clusters.into_iter().map(|id| {
             let failed_before = failed.contains(&id);
-            check(teller.clone(), id, failed_before)
+            check(sender.clone(), id, failed_before)
         });
         let results: Vec<Option<ClusterId>> =
             stream::iter(checks.collect::<Vec<_>>()).buffer_unordered(SWEEP_CONCURRENCY).collect().await;
         failed = results.into_iter().flatten().collect();
-        let pause = if failed.is_empty() { SWEEP_INTERVAL } else { Duration::from_millis(PROBLEM_MS) };
-        teller.tools.sleep(pause).await;
+        let interval = if failed.is_empty() { SWEEP_INTERVAL } else { Duration::from_millis(PROBLEM_MS) };
+        sender.tools.sleep(interval).await;
     }
 }
 
 /// Corrects the keys of one cluster, and returns the cluster if that fails.
-async fn check(teller: Teller, id: ClusterId, failed_before: bool) -> Option<ClusterId> {
-    let began_ms = teller.tools.now_ms();
-    let why = teller.publish(&id).await.err()?;
-    if failed_before || teller.tools.now_ms() - began_ms >= PROBLEM_MS {
-        teller.record_health(&id, Some(why)).await;
+async fn check(sender: Teller, id: ClusterId, failed_before: bool) -> Option<ClusterId> {
+    let began_ms = sender.tools.now_ms();
+    let why = sender.publish(&id).await.err()?;
+    if failed_before || sender.tools.now_ms() - began_ms >= PROBLEM_MS {
+        sender.record_health(&id, Some(why)).await;
     }
     Some(id)
 }
@@ -119,7 +120,7 @@ impl Teller {
         publish::primary(state.clusters.get(id).filter(|_| state.of_its_clusters(&self.sink, Some(id)))?)
     }
 
-    /// Makes one attempt to write the current primary of a cluster. A success ends the cluster's problem.
+    /// Makes one attempt to write the current primary of a cluster. A success clears the cluster's problem.
     async fn publish(&self, id: &ClusterId) -> Result<(), String> {
         if let Some(primary) = self.tools.read(|state| self.primary(state, id)) {
             let timeout_ms = self.sink.timeout_ms;
@@ -127,7 +128,7 @@ impl Teller {
                 .tools
                 .within(Duration::from_millis(timeout_ms), self.outlets.keep(&self.sink, vec![primary]));
             attempt.await.unwrap_or_else(|| Err(format!("no response within {timeout_ms} ms"))).inspect_err(|why| {
-                tracing::info!(sink = self.name, cluster = %id, why, "the primary could not be published");
+                tracing::info!(sink = self.name, cluster = %id, why, "could not write the cluster's primary to the store");
             })?;
         }
         self.record_health(id, None).await;
