@@ -227,7 +227,7 @@ mod tests {
             assert!(mariadb.has(privilege), "{privilege}");
         }
         assert!(!mariadb.has("REPLICATION SLAVE ADMIN") && mariadb.has_on("quorate", "INSERT"));
-        assert!(!format!("{mariadb:?}").contains("2D8EF61A"), "a hash is kept");
+        assert!(!format!("{mariadb:?}").contains("2D8EF61A"), "a password hash was kept");
     }
 
     #[test]
