@@ -22,9 +22,9 @@ use crate::{
 
 /// The interval between two passes over the group's rules.
 const GROUP_INTERVAL_MS: u64 = 500;
-/// The same until the feature level is raised, which a new group waits for.
+/// The interval until the feature level is raised. It is shorter because a new group waits for that.
 const STARTUP_INTERVAL_MS: u64 = 100;
-/// How long a pass is put off while the observer has not followed the log yet.
+/// How long a pass is postponed while the observer is behind the log.
 const OBSERVER_INTERVAL_MS: u64 = 10;
 
 /// A cluster, or `None` for the group.
@@ -111,8 +111,8 @@ impl Reconciler {
         let (changed, newest): (BTreeSet<ClusterId>, u64) = tools.read(|state| {
             let events = state.audit.iter().rev().take_while(|entry| entry.index > seen_index);
             let clusters = events.filter_map(|entry| state.clusters.get(entry.cluster.as_ref()?));
-            let at_rest = clusters.filter(|cluster| cluster.slot.is_none()).map(|cluster| cluster.id.clone());
-            (at_rest.collect(), state.audit.back().map_or(0, |entry| entry.index))
+            let idle = clusters.filter(|cluster| cluster.slot.is_none()).map(|cluster| cluster.id.clone());
+            (idle.collect(), state.audit.back().map_or(0, |entry| entry.index))
         });
         self.seen_index = newest.max(seen_index);
         let now_ms = tools.now_ms();
@@ -121,20 +121,20 @@ impl Reconciler {
 
     async fn cluster_pass(&mut self, id: ClusterId) {
         let tools = self.worker.tools.clone();
-        let seen = self.worker.observer.look(id.clone()).await.unwrap_or_default();
+        let snapshot = self.worker.observer.look(id.clone()).await.unwrap_or_default();
         let (node, now_ms) = (tools.node_id(), tools.now_ms());
         let pass = tools.read(|state| {
             let cluster = state.clusters.get(&id)?;
-            if seen.is_behind(state, cluster) {
+            if snapshot.is_behind(state, cluster) {
                 return Some((Vec::new(), OBSERVER_INTERVAL_MS));
             }
             let view = ClusterView {
                 cluster,
-                observations: &seen.observations,
-                watermarks: &seen.sets.marks,
-                moving: &seen.moving,
-                changed_ms: seen.shape_since_ms,
-                is_settling: seen.settles,
+                observations: &snapshot.observations,
+                watermarks: &snapshot.sets.marks,
+                moving: &snapshot.moving,
+                changed_ms: snapshot.shape_since_ms,
+                is_settling: snapshot.settles,
                 now_ms,
                 node,
                 term: self.worker.term,
@@ -160,7 +160,8 @@ impl Reconciler {
             now_ms,
         };
         let (intents, is_starting) = tools.read(|state| {
-            // The clusters that were there before this term, and any whose events were trimmed before they were seen.
+            // Schedule the clusters that existed before this term, and any whose events were trimmed before
+            // they were seen.
             let unscheduled = state.clusters.keys().map(|id| Some(id.clone()));
             let unscheduled: Vec<Scope> =
                 unscheduled.filter(|scope| !self.schedule.due_ms.contains_key(scope)).collect();

@@ -1,4 +1,4 @@
-//! Reads the node's file again on SIGHUP, and applies its commands, webhooks, stores and roles.
+//! Reloads the node's configuration file on SIGHUP, and applies its commands, webhooks, stores and roles.
 
 use std::sync::Arc;
 
@@ -8,7 +8,12 @@ use super::publisher::Outlets;
 use crate::{config::Config, rights::SharedRules};
 
 /// Reloads at each signal. A file with an error changes nothing.
-pub async fn on_hangup(mut hangups: Signal, started_with: Config, outlets: Arc<Outlets>, rules: SharedRules) {
+pub async fn on_hangup(
+    mut hangups: Signal,
+    started_with: Config,
+    sink_endpoints: Arc<Outlets>,
+    rules: SharedRules,
+) {
     while hangups.recv().await.is_some() {
         let Some(file) = started_with.file.clone() else { continue };
         let loaded = spawn_blocking(move || Config::load(&file).map_err(anyhow::Error::from)).await;
@@ -16,14 +21,15 @@ pub async fn on_hangup(mut hangups: Signal, started_with: Config, outlets: Arc<O
             Ok(config) => config,
             Err(error) => {
                 tracing::error!(
-                    "the configuration was not reloaded, and the old one stays in force: {error:#}"
+                    "the configuration was not reloaded, and the previous one stays in effect: \
+                     {error:#}"
                 );
                 continue;
             }
         };
         // The variables that hold the passwords in use must stay hidden from commands.
         let (servers, replication) = (started_with.servers.clone(), started_with.replication.clone());
-        outlets.reload(&Config {
+        sink_endpoints.reload(&Config {
             servers,
             replication,
             listen: started_with.listen.clone(),

@@ -1,6 +1,6 @@
-//! Files that change while the node runs: certificates of the node port, passwords. (The client port follows its own;
-//! what servers are shown is read at each login.) And the warning that a certificate is about to end: from then on no other
-//! node, or no client, trusts it.
+//! Reloads the node port's certificates and the passwords when their files change, and warns before a
+//! certificate expires. The client port reloads its own certificates, and those presented to database servers
+//! are read at each login.
 
 use std::{
     future::ready,
@@ -16,26 +16,27 @@ use crate::{
     wire::accept::LOOK_EVERY,
 };
 
-/// How often the files of passwords are looked at: who has just changed one waits for it.
+/// Polling interval for the password files. It is short because an operator who has changed a password is
+/// waiting.
 const PASSWORDS_EVERY: Duration = Duration::from_secs(1);
 
-/// How long before its end it is said.
+/// How long before a certificate expires the warnings begin.
 const AHEAD: Duration = Duration::from_secs(14 * 86_400);
-/// How often it is said.
+/// Interval between two warnings.
 const EVERY: Duration = Duration::from_secs(86_400);
-/// How often the ends are looked at.
+/// Interval at which expiry dates are checked before the warnings begin.
 const LOOK_AT_ENDS: Duration = Duration::from_secs(3_600);
 
-/// Passwords as the sessions of this node know them.
+/// The passwords that this node's sessions use, shared so that they can be replaced.
 #[derive(Clone)]
 pub struct Passwords {
-    /// Of the account on the servers.
+    /// The password of Quorate's own account.
     pub servers: Secret,
-    /// Of the account that replicas are given.
+    /// The password of the replication account.
     pub replication: Secret,
 }
 
-/// Follows the files from now on.
+/// Starts the tasks that watch the files.
 pub fn follow(
     raft: &Raft,
     actors: &Actors,
@@ -43,24 +44,25 @@ pub fn follow(
     passwords: Passwords,
     client_cert: Option<PathBuf>,
 ) {
-    let of_node = raft.clone();
+    let node_raft = raft.clone();
     tokio::spawn(async move {
-        let look = move || of_node.renew_certificates().map_err(|error| error.to_string());
-        follow_one("the certificates of the node port", LOOK_EVERY, look, || ready(())).await
+        let reload = move || node_raft.renew_certificates().map_err(|error| error.to_string());
+        follow_one("the certificates of the node port", LOOK_EVERY, reload, || ready(())).await
     });
     let actors = actors.clone();
     tokio::spawn(async move {
-        let look = move || renew_passwords(&config, &passwords);
-        follow_one("the passwords", PASSWORDS_EVERY, look, || log_in_anew(actors.clone())).await
+        let reload = move || renew_passwords(&config, &passwords);
+        follow_one("the passwords", PASSWORDS_EVERY, reload, || log_in_anew(actors.clone())).await
     });
-    let of_node = raft.clone();
-    let node = "THE CERTIFICATE OF THE NODE PORT (key `tls.node_cert`), or one of its chain,";
-    tokio::spawn(warn_of_end(node, move || of_node.certificate_expires()));
-    let client = "THE CERTIFICATE OF THE CLIENT PORT (key `tls.client_cert`), or one of its chain,";
+    let node_raft = raft.clone();
+    let node = "THE CERTIFICATE OF THE NODE PORT (key `tls.node_cert`), or one in its chain,";
+    tokio::spawn(warn_of_end(node, move || node_raft.certificate_expires()));
+    let client = "THE CERTIFICATE OF THE CLIENT PORT (key `tls.client_cert`), or one in its chain,";
     tokio::spawn(warn_of_end(client, move || config::certificate_ends(client_cert.as_deref()?)));
 }
 
-/// Tries each server with the new passwords at once: one that refused the old ones is left alone for ever longer.
+/// Probes every server with the new passwords at once. Logins to a server that rejected the old ones would
+/// otherwise keep backing off.
 async fn log_in_anew(actors: Actors) {
     let servers = actors.tools.read(|state| {
         let members = state.clusters.values().flat_map(|cluster| cluster.members.keys());
@@ -69,33 +71,33 @@ async fn log_in_anew(actors: Actors) {
     actors.observer.inventory(servers).await;
 }
 
-/// Calls `renew` every so often, on a thread that may wait for the disk, and `renewed` when there is something new; what goes
-/// wrong is said once. The old goes on until the new is right.
+/// Calls `renew` periodically on a blocking thread, and `renewed` after each change. Each error is logged
+/// once, and the previous value stays in use until the new one is valid.
 async fn follow_one<F: Future<Output = ()>>(
     what: &str,
-    every: Duration,
+    interval: Duration,
     renew: impl Fn() -> Result<bool, String> + Clone + Send + 'static,
     renewed: impl Fn() -> F,
 ) {
-    let mut told = None;
+    let mut last_error = None;
     loop {
-        tokio::time::sleep(every).await;
-        let look = renew.clone();
-        match tokio::task::spawn_blocking(look).await {
+        tokio::time::sleep(interval).await;
+        let read = renew.clone();
+        match tokio::task::spawn_blocking(read).await {
             Ok(Ok(true)) => {
-                tracing::info!("{what} were read again");
+                tracing::info!("{what} were reloaded");
                 renewed().await;
             }
             Ok(Ok(false)) => {}
-            Ok(Err(why)) if told.as_ref() == Some(&why) => continue,
+            Ok(Err(why)) if last_error.as_ref() == Some(&why) => continue,
             Ok(Err(why)) => {
-                tracing::warn!(why, "{what} changed and cannot be used; the old ones go on");
-                told = Some(why);
+                tracing::warn!(why, "{what} changed but cannot be used; the previous ones stay in use");
+                last_error = Some(why);
                 continue;
             }
             Err(_) => return,
         }
-        told = None;
+        last_error = None;
     }
 }
 
@@ -105,21 +107,27 @@ fn renew_passwords(config: &Config, known: &Passwords) -> Result<bool, String> {
     Ok(known.replication.replace(replication.reveal()) || servers)
 }
 
-async fn warn_of_end(what: &str, ends: impl Fn() -> Option<SystemTime> + Clone + Send + 'static) {
+async fn warn_of_end(what: &str, expiry: impl Fn() -> Option<SystemTime> + Clone + Send + 'static) {
     loop {
-        let look = ends.clone();
-        let end = tokio::task::spawn_blocking(look).await.ok().flatten();
+        let read = expiry.clone();
+        let end = tokio::task::spawn_blocking(read).await.ok().flatten();
         let days = end.and_then(|end| days_left(end, SystemTime::now()));
         if let Some(days) = days {
-            let when =
-                if days == 0 { "ENDS TODAY OR HAS ENDED".to_owned() } else { format!("ENDS IN {days} DAYS") };
-            tracing::warn!(days, "{what} {when}: replace the file; this node reads it again by itself");
+            let when = if days == 0 {
+                "EXPIRES TODAY OR HAS EXPIRED".to_owned()
+            } else {
+                format!("EXPIRES IN {days} DAYS")
+            };
+            tracing::warn!(
+                days,
+                "{what} {when}: replace the file, and this node will reload it automatically"
+            );
         }
         tokio::time::sleep(if days.is_some() { EVERY } else { LOOK_AT_ENDS }).await;
     }
 }
 
-/// Whole days until the end, where that is near; 0 when it is over.
+/// Returns the whole days until expiry if that is within the warning period, and 0 after expiry.
 fn days_left(expires: SystemTime, now: SystemTime) -> Option<u64> {
     let left = expires.duration_since(now).unwrap_or_default();
     (left <= AHEAD).then_some(left.as_secs() / 86_400)
@@ -130,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_said_from_two_weeks_before_and_after() {
+    fn expiry_warnings_begin_two_weeks_ahead_and_continue_after_expiry() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
         let in_days = |days: u64| days_left(now + Duration::from_secs(days * 86_400 + 10), now);
         assert_eq!(in_days(15), None);

@@ -1,4 +1,5 @@
-//! Carries this node's sightings on: verdicts to the leader wherever it is, answers of returned servers to the fencer.
+//! Forwards the observer's events: verdicts to the leader, and responses of servers that may need a fence to
+//! the fencer.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -18,13 +19,13 @@ use crate::{
     },
 };
 
-/// Bound of one report; what is true is said again soon.
+/// Timeout of one report. A lost report is not retried, because the observer soon repeats its verdict.
 const REPORT: Duration = Duration::from_millis(500);
-/// Reports under way at once.
+/// Maximum number of concurrent reports.
 const REPORTS: usize = 32;
 
 /// Starts the reporter.
-pub fn report(tools: Tools, leader: LeaderHandle, fencer: Fencer, sightings: mpsc::Receiver<Sighting>) {
+pub fn report(tools: Tools, leader: LeaderHandle, fencer: Fencer, events: mpsc::Receiver<Sighting>) {
     let reporter = Reporter {
         tools: tools.clone(),
         leader,
@@ -32,7 +33,7 @@ pub fn report(tools: Tools, leader: LeaderHandle, fencer: Fencer, sightings: mps
         under_way: Arc::new(Semaphore::new(REPORTS)),
         heard: Heard::default(),
     };
-    tools.start(reporter.run(sightings));
+    tools.start(reporter.run(events));
 }
 
 struct Reporter {
@@ -43,7 +44,8 @@ struct Reporter {
     heard: Heard,
 }
 
-/// The newest stamp of a leader, and when it was heard, milliseconds of this node's CLOCK_BOOTTIME.
+/// The latest timestamp from the leader, and when it was received, in milliseconds of this node's
+/// CLOCK_BOOTTIME.
 #[derive(Debug, Clone, Default)]
 struct Heard(Arc<Mutex<Option<(Stamp, u64)>>>);
 
@@ -60,9 +62,9 @@ impl Heard {
 }
 
 impl Reporter {
-    async fn run(self, mut sightings: mpsc::Receiver<Sighting>) {
-        while let Some(sighting) = sightings.recv().await {
-            match sighting {
+    async fn run(self, mut events: mpsc::Receiver<Sighting>) {
+        while let Some(event) = events.recv().await {
+            match event {
                 Sighting::Verdict { verdict, judged_ms } => self.verdict(verdict, judged_ms).await,
                 Sighting::Answered { server, facts } => self.fencer.answered(&server, &facts),
             }
@@ -75,19 +77,20 @@ impl Reporter {
             return self.leader.verdict(verdict, Some(judged_ms)).await;
         }
         let permit = self.under_way.clone().try_acquire_owned();
-        let (Some(to), Ok(permit)) = (leadership.leader, permit) else { return };
-        let (tools, heard) = (self.tools.clone(), self.heard.clone());
+        let (Some(leader_id), Ok(permit)) = (leadership.leader, permit) else { return };
+        let (tools, leader_clock) = (self.tools.clone(), self.heard.clone());
         self.tools.start(async move {
             let _permit = permit;
-            // A second time where the leader could not date the first: it is new, or its stamp was never heard.
+            // Send the verdict again if the leader could not date it, because this node had no timestamp from
+            // the current term.
             for _ in 0..2 {
-                let judged = heard.date(judged_ms);
-                let report = tools.ports.peers.report(to, verdict.clone(), judged);
+                let judged = leader_clock.date(judged_ms);
+                let report = tools.ports.peers.report(leader_id, verdict.clone(), judged);
                 let Some(Ok(Some(stamp))) = tools.within(REPORT, report).await else {
-                    tracing::debug!(to, "a verdict did not reach the leader");
+                    tracing::debug!(leader_id, "could not report a verdict to the leader");
                     return;
                 };
-                heard.take(stamp, tools.boottime_ms());
+                leader_clock.take(stamp, tools.boottime_ms());
                 if judged.is_some_and(|judged| judged.stamp.term == stamp.term) {
                     return;
                 }
@@ -100,34 +103,34 @@ impl Reporter {
 mod tests {
     use super::*;
 
-    fn heard() -> Heard {
-        let heard = Heard::default();
-        heard.take(Stamp { term: 3, at_ms: 9_000 }, 50);
-        heard
+    fn clock() -> Heard {
+        let clock = Heard::default();
+        clock.take(Stamp { term: 3, at_ms: 9_000 }, 50);
+        clock
     }
 
     #[test]
-    fn a_report_that_lay_on_its_way_is_as_old_as_it_is() {
-        let judged = heard().date(70).expect("a stamp was heard");
+    fn a_delayed_report_keeps_its_original_time() {
+        let judged = clock().date(70).expect("a timestamp is known");
         assert_eq!(judged.at_ms(Stamp { term: 3, at_ms: 14_000 }), Some(9_020));
     }
 
     #[test]
-    fn a_stamp_of_another_leadership_dates_nothing() {
-        let judged = heard().date(70).expect("a stamp was heard");
+    fn a_timestamp_from_another_term_gives_no_time() {
+        let judged = clock().date(70).expect("a timestamp is known");
         assert_eq!(judged.at_ms(Stamp { term: 4, at_ms: 14_000 }), None);
         assert_eq!(Heard::default().date(70), None);
     }
 
     #[test]
-    fn a_verdict_from_before_the_stamp_is_older_than_it() {
-        let judged = heard().date(30).expect("a stamp was heard");
+    fn a_verdict_reached_before_the_timestamp_is_dated_before_it() {
+        let judged = clock().date(30).expect("a timestamp is known");
         assert_eq!(judged.at_ms(Stamp { term: 3, at_ms: 9_005 }), Some(8_980));
     }
 
     #[test]
-    fn a_fast_clock_dates_nothing_into_the_future() {
-        let judged = heard().date(1_050).expect("a stamp was heard");
+    fn a_fast_clock_cannot_date_a_verdict_in_the_future() {
+        let judged = clock().date(1_050).expect("a timestamp is known");
         assert_eq!(judged.at_ms(Stamp { term: 3, at_ms: 9_990 }), Some(9_990));
     }
 }

@@ -1,4 +1,5 @@
-//! The actors against ports that a test holds in its hand: what may go wrong between a commit and the actor that hears of it.
+//! Tests of the node's tasks against fake ports, mainly of races between a commit and the task that learns of
+//! it.
 
 mod delegations;
 mod night;
@@ -25,29 +26,29 @@ use crate::{
     raft::ProposeError,
 };
 
-/// An operator's switchover, as the API hands it to the leader.
+/// Requests a switchover from the leader, as the API does for an operator.
 async fn ask(leader: &super::leader::LeaderHandle) -> Result<u64, StartError> {
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     let start = Box::new(start(Kind::Switchover));
     let (by, request_id) = ("dba".to_owned(), Some("r1".to_owned()));
     leader.tell(Message::Operator { start, by, request_id, reply }).await;
-    answer.await.expect("the leader answers")
+    response.await.expect("the leader replies")
 }
 
-/// Nobody is told that nothing was started, who may find that something was.
+/// A refusal would tell the operator that nothing was started, which may be false.
 #[tokio::test(start_paused = true)]
-async fn a_start_of_unknown_fate_is_not_called_refused() {
+async fn a_start_with_an_unknown_outcome_is_not_reported_as_refused() {
     let world = World::new();
     let actors = actors::start(world.ports());
     world.lose("start_recovery");
-    let answer = ask(&actors.leader).await;
-    assert!(matches!(answer, Err(StartError::NotCommitted(ProposeError::Unknown { .. }))), "{answer:?}");
+    let response = ask(&actors.leader).await;
+    assert!(matches!(response, Err(StartError::NotCommitted(ProposeError::Unknown { .. }))), "{response:?}");
 }
 
-/// P4. The operator's client hears of no answer, sends its request again, and meets the node in its next term: the answer is the
-/// recovery that the first one started, and that is another term's until it is taken over.
+/// P4. A client gets no response and retries its request in the node's next term. It gets the recovery that
+/// the first request started, which belongs to the earlier term until it is taken over.
 #[tokio::test(start_paused = true)]
-async fn a_request_sent_again_starts_nothing_that_was_not_taken_over() {
+async fn a_retried_request_does_not_resume_a_recovery_before_its_takeover() {
     let world = World::new();
     let actors = actors::start(world.ports());
     let first = ask(&actors.leader).await.expect("started");
@@ -56,7 +57,7 @@ async fn a_request_sent_again_starts_nothing_that_was_not_taken_over() {
     world.hold("take_over");
     world.leads_in(2);
     assert_eq!(ask(&actors.leader).await, Ok(first));
-    // Whatever the answer set going has had its time.
+    // Give any work that the retry triggered time to run.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (all, foreign) = world.begun();
     assert!(foreign.is_empty(), "{foreign:?}");
@@ -68,7 +69,7 @@ async fn a_request_sent_again_starts_nothing_that_was_not_taken_over() {
     assert_eq!(world.recovery(first).owner, (world::ME, 2));
 }
 
-/// Its driver, in term 1, of a failover that the log has just begun.
+/// Commits the start of a failover and starts its driver in term 1.
 fn driven(world: &std::sync::Arc<World>) -> (u64, Driven) {
     let Outcome::Done { id, .. } = world.commit(Change::StartRecovery(Box::new(start(Kind::Failover))))
     else {
@@ -78,25 +79,25 @@ fn driven(world: &std::sync::Arc<World>) -> (u64, Driven) {
     (id, driver::drive(tools, world.recovery(id), (1, Instant::now()), Default::default(), false))
 }
 
-/// P1. Where nothing happens to it, the driver goes on to the drain.
+/// P1. An undisturbed driver reaches the `drain` step.
 #[tokio::test(start_paused = true)]
-async fn what_the_log_gives_to_this_node_is_driven() {
+async fn a_recovery_owned_by_this_node_is_executed() {
     let world = World::new();
     let (id, _driven) = driven(&world);
     world.sees(&format!("drain of {id}")).await;
     assert_eq!(world.begun().1, Vec::<String>::new());
 }
 
-/// P1. This node led until a moment ago: that covers the sessions it had then. Behind one that it opens for a step it asks
-/// anew who leads.
+/// P1. A recent confirmation of leadership covers only the sessions that were open then. After opening a new
+/// session, the driver confirms leadership again.
 #[tokio::test(start_paused = true)]
-async fn a_session_that_is_opened_for_a_step_is_confirmed_anew() {
+async fn leadership_is_confirmed_again_after_opening_a_session() {
     let world = World::new();
     world.opens_anew();
     let (_, mut driven) = driven(&world);
     world.led_by(2, 2);
     let ended = timeout(Duration::from_secs(30), &mut driven.task).await;
-    assert!(ended.is_ok(), "it goes on: {:?}", world.begun());
+    assert!(ended.is_ok(), "the driver is still running: {:?}", world.begun());
     assert_eq!(world.ran(), Vec::<String>::new());
 
     let world = World::new();
@@ -105,15 +106,15 @@ async fn a_session_that_is_opened_for_a_step_is_confirmed_anew() {
     world.sees(&format!("drain of {id}")).await;
 }
 
-/// P1. Right behind the decision another node takes the recovery over. The driver hears that its decision was committed, and is
-/// not yet told that it is nobody's: it sends nothing more.
+/// P1. Another node takes the recovery over right after the decision. The driver learns that its decision was
+/// committed before it is stopped, and must not send another step.
 #[tokio::test(start_paused = true)]
-async fn what_the_log_gives_to_another_is_left_alone_at_once() {
+async fn a_driver_stops_as_soon_as_another_node_owns_the_recovery() {
     let world = World::new();
     let (id, mut driven) = driven(&world);
     world.commit_behind("decide_promotion", Change::TakeOver { recovery: id, evidence: vec![] });
     let ended = timeout(Duration::from_secs(30), &mut driven.task).await;
-    assert!(ended.is_ok(), "it goes on: {:?}", world.begun());
+    assert!(ended.is_ok(), "the driver is still running: {:?}", world.begun());
     let (all, foreign) = world.begun();
     assert_eq!(world.recovery(id).owner, (2, 2));
     assert!(all.iter().any(|what| what.starts_with("stop_receiver")), "{all:?}");

@@ -29,16 +29,17 @@ use crate::{
 
 /// The timeout of reading one server over a new connection.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout of a question to another node.
+/// The timeout of a request to another node.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same for its feature level. The nodes of a new group may still be connecting.
+/// The timeout of a request for a node's feature level. It is longer because the nodes of a new group may
+/// still be connecting.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// If pre-hooks take longer than this, the reason for the repair is checked again, milliseconds.
 const SLOW_HOOKS_MS: u64 = 500;
 /// How many servers run an operator's query at a time.
 const QUERIES_AT_ONCE: usize = 16;
 
-/// What a task needs, for one term.
+/// Executes the reconciler's tasks during one term.
 #[derive(Clone)]
 pub(super) struct Worker {
     pub tools: Tools,
@@ -98,12 +99,15 @@ impl Worker {
         if let Change::StartOperation(start) = &change
             && self.tools.now_ms().saturating_sub(began_ms) > SLOW_HOOKS_MS
         {
-            let seen = self.observer.ailing(start.cluster.clone()).await.unwrap_or_default();
+            let problems = self.observer.ailing(start.cluster.clone()).await.unwrap_or_default();
             let is_enabled = self.tools.read(|state| {
                 state.clusters.get(&start.cluster).is_some_and(|cluster| state.repairs_sources(cluster))
             });
             if !is_enabled
-                || !start.agreed.iter().all(|agreed| seen.contains(&(agreed.code, agreed.subject.clone())))
+                || !start
+                    .agreed
+                    .iter()
+                    .all(|agreed| problems.contains(&(agreed.code, agreed.subject.clone())))
             {
                 return Outcome::Postponed;
             }
@@ -140,9 +144,9 @@ impl Worker {
             return refusal.into();
         }
         tracing::info!(cluster = %start.cluster, "switching over to the preferred server, which has caught up");
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.leader.tell(Message::Operator { start, by: SELF.to_owned(), request_id: None, reply }).await;
-        match answer.await {
+        match response.await {
             Ok(Ok(_)) => Outcome::Done,
             Ok(Err(StartError::Refused(refusal))) => refusal.into(),
             Ok(Err(StartError::NotCommitted(_))) | Err(_) => Outcome::Postponed,
@@ -200,48 +204,48 @@ impl Worker {
     }
 
     async fn read(&self, batches: Vec<Vec<Address>>) -> Response {
-        let one = async |address: Address| {
+        let request = async |address: Address| {
             let facts = match self.tools.within(READ_TIMEOUT, self.tools.ports.servers.read(&address)).await {
                 Some(facts) => facts.map_err(|error| error.to_string()),
-                None => Err("no answer in time".to_owned()),
+                None => Err("the read timed out".to_owned()),
             };
             (address, facts)
         };
         let mut read = BTreeMap::new();
         for batch in batches {
-            read.extend(join_all(batch.into_iter().map(one)).await);
+            read.extend(join_all(batch.into_iter().map(request)).await);
         }
         Response::Facts { read, unique: self.tools.ports.host.unique() }
     }
 
     async fn query(&self, addresses: Vec<Address>, sql: &str) -> Response {
-        let one = async |address: Address| {
+        let request = async |address: Address| {
             let _permit = self.queries.acquire().await;
             let row = self.tools.ports.servers.query(&address, sql).await;
             (address, row)
         };
-        Response::Rows(join_all(addresses.into_iter().map(one)).await.into_iter().collect())
+        Response::Rows(join_all(addresses.into_iter().map(request)).await.into_iter().collect())
     }
 
     async fn ask_problems(&self, clusters: &[ClusterId]) -> Response {
         let (peers, nodes) = (&self.tools.ports.peers, self.tools.ports.log.membership().nodes);
-        let one = async |node: u64| {
-            let asked =
+        let request = async |node: u64| {
+            let requests =
                 clusters.iter().map(|id| self.tools.within(ASK_TIMEOUT, peers.ailing(node, id.clone())));
-            let seen: Option<Vec<Ailing>> =
-                join_all(asked).await.into_iter().map(|seen| seen?.ok()).collect();
-            Some((node, seen?.into_iter().flatten().collect()))
+            let problems: Option<Vec<Ailing>> =
+                join_all(requests).await.into_iter().map(|problems| problems?.ok()).collect();
+            Some((node, problems?.into_iter().flatten().collect()))
         };
         let others = nodes.into_keys().filter(|node| *node != self.tools.node_id());
-        Response::Problems(join_all(others.map(one)).await.into_iter().flatten().collect())
+        Response::Problems(join_all(others.map(request)).await.into_iter().flatten().collect())
     }
 
     async fn ask_levels(&self) -> Response {
-        let one = async |node: u64| {
+        let request = async |node: u64| {
             Some((node, self.tools.within(LEVEL_TIMEOUT, self.tools.ports.peers.level(node)).await?.ok()?))
         };
         let others =
             self.tools.ports.log.membership().voters.into_iter().filter(|node| *node != self.tools.node_id());
-        Response::Levels(join_all(others.map(one)).await.into_iter().flatten().collect())
+        Response::Levels(join_all(others.map(request)).await.into_iter().flatten().collect())
     }
 }

@@ -1,4 +1,4 @@
-//! A leader that is told of a dead primary.
+//! A leader to which a test sends verdicts.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// The leader of one cluster; it is node 1.
+/// Node 1 as the leader of a group with one cluster.
 pub struct Night {
     pub world: Arc<World>,
     leader: LeaderHandle,
@@ -24,12 +24,12 @@ impl Night {
         Self { world, leader }
     }
 
-    /// A node calls the primary dead now.
+    /// Delivers a fresh verdict from `node` that the primary is dead.
     pub async fn calls_it_dead(&self, node: u64, sequence: u64) {
         self.says(Verdict { sequence, ..samples::dead(node).verdict }).await;
     }
 
-    /// A node says this, and judged it now.
+    /// Delivers a verdict that is dated now.
     pub async fn says(&self, verdict: Verdict) {
         let judged_ms = Some(self.world.ports().host.boottime_ms());
         self.leader.tell(Message::Verdict { verdict, judged_ms }).await;

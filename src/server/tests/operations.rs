@@ -1,4 +1,4 @@
-//! An operation in the leader's hands.
+//! Tests of the leader's execution of operations.
 
 use super::world::World;
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     server::actors,
 };
 
-/// This node's own pause says nothing of the server.
+/// A stall of this node is not a failure of the server, so the step is retried.
 #[tokio::test(start_paused = true)]
 async fn a_pause_of_this_node_takes_nothing_back() {
     let world = World::new();
@@ -31,7 +31,7 @@ async fn a_pause_of_this_node_takes_nothing_back() {
         agreed: Vec::new(),
     })));
     let Outcome::Done { id, .. } = started else { panic!("not started: {started:?}") };
-    let course = world.ended(id).await;
-    assert!(matches!(course, Course::Done), "{course:?}");
+    let status = world.ended(id).await;
+    assert!(matches!(status, Course::Done), "{status:?}");
     assert_eq!(world.ran().iter().filter(|step| *step == "tend").count(), 2);
 }

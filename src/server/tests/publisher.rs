@@ -1,4 +1,4 @@
-//! Sinks that hang, fail, and see their leader go.
+//! Tests of event delivery with sinks that hang or fail, and across leader changes.
 
 use std::{
     collections::BTreeMap,
@@ -26,14 +26,14 @@ use crate::{
     },
 };
 
-/// Notes who was told what. The sink `hangs` never takes anything, `fails` only says no.
+/// Records each delivery attempt. The sink `hangs` never completes, and `fails` always returns an error.
 #[derive(Default)]
 struct Ears(Mutex<Vec<(String, EventId)>>);
 
 impl Ears {
     fn heard(&self, name: &str) -> Vec<u64> {
         let all = self.0.lock().unwrap();
-        all.iter().filter(|(of, _)| of == name).map(|(_, event)| event.index).collect()
+        all.iter().filter(|(sink, _)| sink == name).map(|(_, event)| event.index).collect()
     }
 }
 
@@ -89,55 +89,60 @@ fn begin(names: &[&str]) -> (Arc<World>, Arc<Ears>) {
     let world = World::new();
     world.commit(Change::RaiseFeatureLevel { level: 3 });
     world.commit(Change::SetPolicy { version: 1, policy: Box::new(policy(names)) });
-    let ears = Arc::new(Ears::default());
-    publish(Tools::new(world.ports()), ears.clone());
-    (world, ears)
+    let transport = Arc::new(Ears::default());
+    publish(Tools::new(world.ports()), transport.clone());
+    (world, transport)
 }
 
 fn untold(world: &World) -> Vec<String> {
     let mut names = Vec::new();
-    let look = &mut |state: &crate::core::replicated::State| {
+    let reader = &mut |state: &crate::core::replicated::State| {
         names = state.clusters.values().flat_map(|cluster| cluster.untold.keys().cloned()).collect();
     };
-    crate::server::ports::Log::look(world, look);
+    crate::server::ports::Log::look(world, reader);
     names
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_hangs_delays_nobody_and_is_a_problem() {
-    let (world, ears) = begin(&["hangs", "fails", "hears"]);
+async fn a_hanging_sink_delays_no_other_and_is_a_problem() {
+    let (world, transport) = begin(&["hangs", "fails", "hears"]);
     let (first, second) = (news(&world), news(&world));
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(ears.heard("hears"), [first, second]);
+    assert_eq!(transport.heard("hears"), [first, second]);
     sleep(Duration::from_secs(40)).await;
     assert_eq!(untold(&world), ["fails", "hangs"]);
-    assert!(ears.heard("fails").len() > 3 && ears.heard("fails").iter().all(|event| *event == first));
-    // Given up, the next one has its turn.
+    assert!(
+        transport.heard("fails").len() > 3 && transport.heard("fails").iter().all(|event| *event == first)
+    );
+    // After the first event is abandoned, the second is attempted.
     sleep(Duration::from_secs(100)).await;
-    assert_eq!((ears.heard("fails").last(), ears.heard("hangs").last()), (Some(&second), Some(&second)));
-    assert_eq!(ears.heard("hears"), [first, second]);
+    assert_eq!(
+        (transport.heard("fails").last(), transport.heard("hangs").last()),
+        (Some(&second), Some(&second))
+    );
+    assert_eq!(transport.heard("hears"), [first, second]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_leader_tells_what_the_last_one_had_not() {
-    let (world, ears) = begin(&["hears"]);
+async fn the_next_leader_delivers_events_whose_delivery_was_not_committed() {
+    let (world, transport) = begin(&["hears"]);
     world.hold("record_told");
     let event = news(&world);
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(ears.heard("hears"), [event]);
-    // It was told, and nobody knows: it is told again, by the same name.
+    assert_eq!(transport.heard("hears"), [event]);
+    // The delivery was not committed, so it is repeated with the same event id.
     world.led_by(2, 2);
     let meanwhile = news(&world);
     world.let_go();
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(ears.heard("hears"), [event]);
+    assert_eq!(transport.heard("hears"), [event]);
     world.led_by(ME, 3);
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(ears.heard("hears"), [event, event, meanwhile]);
-    // And from here on nothing twice.
+    assert_eq!(transport.heard("hears"), [event, event, meanwhile]);
+    // Committed deliveries are not repeated.
     world.leads_in(4);
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(ears.heard("hears"), [event, event, meanwhile]);
+    assert_eq!(transport.heard("hears"), [event, event, meanwhile]);
 }
 
 fn begin_with(sink: serde_json::Value) -> (Arc<World>, Arc<Ears>) {
@@ -145,9 +150,9 @@ fn begin_with(sink: serde_json::Value) -> (Arc<World>, Arc<Ears>) {
     world.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
     let sinks = [("sink".to_owned(), serde_json::from_value(sink).unwrap())].into();
     world.commit(Change::SetPolicy { version: 1, policy: Box::new(Policy { sinks, ..Policy::default() }) });
-    let ears = Arc::new(Ears::default());
-    publish(Tools::new(world.ports()), ears.clone());
-    (world, ears)
+    let transport = Arc::new(Ears::default());
+    publish(Tools::new(world.ports()), transport.clone());
+    (world, transport)
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,10 +168,10 @@ async fn a_hook_list_runs_in_order_and_only_the_hook_that_failed_is_retried() {
             {"command": "fails", "on_failure": on_failure, "events": ["published"]},
             {"command": "last"},
         ]);
-        let (world, ears) = begin_with(serde_json::json!({"to": {"hooks": hooks}}));
+        let (world, transport) = begin_with(serde_json::json!({"to": {"hooks": hooks}}));
         news(&world);
         sleep(Duration::from_secs(10)).await;
-        let run: Vec<String> = ears.0.lock().unwrap().iter().map(|(name, _)| name.clone()).collect();
+        let run: Vec<String> = transport.0.lock().unwrap().iter().map(|(name, _)| name.clone()).collect();
         assert_eq!(run, expected);
         assert_eq!(untold(&world), ["sink"], "{on_failure}");
     }
@@ -174,7 +179,7 @@ async fn a_hook_list_runs_in_order_and_only_the_hook_that_failed_is_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_event_of_the_group_is_a_problem_and_holds_up_no_cluster() {
-    let (world, ears) =
+    let (world, transport) =
         begin_with(serde_json::json!({"to": {"command": "no-policy"}, "events": ["policy", "published"]}));
     world.commit(Change::Note {
         kind: EventKind::Policy,
@@ -189,39 +194,39 @@ async fn a_failing_event_of_the_group_is_a_problem_and_holds_up_no_cluster() {
     // The next leader retries the older event, and does not repeat the newer one.
     world.leads_in(2);
     sleep(Duration::from_secs(1)).await;
-    let heard = ears.heard("no-policy");
-    assert_eq!(heard.iter().filter(|event| **event == published).count(), 1, "{heard:?}");
-    assert_eq!(heard.last(), heard.first());
+    let attempts = transport.heard("no-policy");
+    assert_eq!(attempts.iter().filter(|event| **event == published).count(), 1, "{attempts:?}");
+    assert_eq!(attempts.last(), attempts.first());
     assert_eq!(untold(&world), ["sink"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_event_is_not_retried_and_is_a_problem_for_an_hour() {
-    let (world, ears) = begin_with(serde_json::json!({"to": {"webhook": "rejects"}}));
+    let (world, transport) = begin_with(serde_json::json!({"to": {"webhook": "rejects"}}));
     let event = news(&world);
     sleep(Duration::from_secs(3_000)).await;
-    assert_eq!((ears.heard("rejects"), untold(&world).len()), (vec![event], 1));
+    assert_eq!((transport.heard("rejects"), untold(&world).len()), (vec![event], 1));
     sleep(Duration::from_secs(1_000)).await;
     assert!(untold(&world).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn retry_after_is_honoured() {
-    let (world, ears) = begin_with(serde_json::json!({"to": {"webhook": "throttles"}}));
+    let (world, transport) = begin_with(serde_json::json!({"to": {"webhook": "throttles"}}));
     news(&world);
     sleep(Duration::from_secs(29)).await;
-    assert_eq!((ears.heard("throttles").len(), untold(&world).len()), (1, 1));
+    assert_eq!((transport.heard("throttles").len(), untold(&world).len()), (1, 1));
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(ears.heard("throttles").len(), 2);
+    assert_eq!(transport.heard("throttles").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_primary_does_not_wait_for_a_sweep_that_hangs() {
-    let (world, ears) = begin_with(serde_json::json!({"to": {"store": "hangs"}}));
+    let (world, transport) = begin_with(serde_json::json!({"to": {"store": "hangs"}}));
     sleep(Duration::from_secs(1)).await;
     news(&world);
     sleep(Duration::from_millis(1)).await;
-    assert_eq!(ears.heard("hangs").len(), 2);
+    assert_eq!(transport.heard("hangs").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -233,11 +238,11 @@ async fn a_store_that_fails_only_in_the_sweep_is_a_problem() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hook_that_hangs_holds_up_only_its_own_cluster() {
-    let (world, ears) = begin_with(serde_json::json!({"to": {"hooks": [{"command": "hangs"}]}}));
+    let (world, transport) = begin_with(serde_json::json!({"to": {"hooks": [{"command": "hangs"}]}}));
     let first = news(&world);
     news(&world);
     let cluster = Some(ClusterId("other".into()));
     world.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text: String::new() });
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(ears.heard("hangs"), [first, first + 2]);
+    assert_eq!(transport.heard("hangs"), [first, first + 2]);
 }

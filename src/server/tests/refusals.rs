@@ -1,4 +1,5 @@
-//! What the leader refuses is told to people once, and is not lost where the log has no majority at that moment.
+//! Tests that a refused failover is reported once, even if the first commit of the event fails, and tests of
+//! pre-hooks.
 
 use tokio::time::{Duration, sleep};
 
@@ -13,7 +14,7 @@ use crate::{
     server::ports::Said,
 };
 
-/// A leader whose cluster's primary nodes 2 and 3 call dead, again and again.
+/// A leader to which nodes 2 and 3 repeatedly report a dead primary.
 struct Told {
     night: Night,
     sequence: u64,
@@ -30,7 +31,7 @@ impl Told {
         assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
     }
 
-    /// Both say it again, for a second; time is virtual.
+    /// Has both nodes report the primary dead for one second of virtual time.
     async fn said_again(&mut self) {
         for _ in 0..10 {
             self.sequence += 1;
@@ -41,7 +42,7 @@ impl Told {
         }
     }
 
-    /// Both say something else, once.
+    /// Has both nodes report `finding` once.
     async fn both_say(&mut self, finding: Finding) {
         self.sequence += 1;
         for node in [2, 3] {
@@ -53,47 +54,47 @@ impl Told {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_whose_note_was_lost_is_told_again_and_then_no_more() {
-    let mut told = Told::new();
-    told.automatic(false);
-    told.night.world.lose("note");
-    told.said_again().await;
-    assert_eq!(told.night.world.refusals(), Vec::<String>::new());
-    told.night.world.let_go();
-    told.said_again().await;
-    let refusals = told.night.world.refusals();
+async fn a_lost_refusal_event_is_retried_until_it_is_committed_once() {
+    let mut fixture = Told::new();
+    fixture.automatic(false);
+    fixture.night.world.lose("note");
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals(), Vec::<String>::new());
+    fixture.night.world.let_go();
+    fixture.said_again().await;
+    let refusals = fixture.night.world.refusals();
     assert!(matches!(&refusals[..], [one] if one.starts_with("RECOVERIES_DISABLED")), "{refusals:?}");
-    told.said_again().await;
-    assert_eq!(told.night.world.refusals(), refusals);
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals(), refusals);
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_failure_is_refused_once_though_nodes_cannot_judge_it_for_a_while() {
-    let mut told = Told::new();
-    told.automatic(false);
-    told.said_again().await;
-    told.both_say(Finding::Blind { why: "no replica answers".into() }).await;
-    told.said_again().await;
-    assert_eq!(told.night.world.refusals().len(), 1);
-    told.both_say(Finding::Healthy).await;
-    told.said_again().await;
-    assert_eq!(told.night.world.refusals().len(), 2);
+async fn a_refusal_is_not_repeated_after_a_period_without_probe_results() {
+    let mut fixture = Told::new();
+    fixture.automatic(false);
+    fixture.said_again().await;
+    fixture.both_say(Finding::Blind { why: "no replica answers".into() }).await;
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals().len(), 1);
+    fixture.both_say(Finding::Healthy).await;
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_recovery_the_same_refusal_is_news() {
-    let mut told = Told::new();
-    told.automatic(false);
-    told.said_again().await;
-    assert_eq!(told.night.world.refusals().len(), 1);
+async fn the_same_refusal_is_reported_again_after_a_recovery() {
+    let mut fixture = Told::new();
+    fixture.automatic(false);
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals().len(), 1);
 
-    told.automatic(true);
-    told.said_again().await;
-    let recovery = told.night.world.running().expect("a recovery runs");
+    fixture.automatic(true);
+    fixture.said_again().await;
+    let recovery = fixture.night.world.running().expect("a recovery runs");
     let why = "its primary answers again".to_owned();
-    told.night.world.commit(Change::BeginUndo { recovery, why: why.clone(), fence_unknown: false });
-    told.automatic(false);
-    let done = told.night.world.commit(Change::FinishRecovery {
+    fixture.night.world.commit(Change::BeginUndo { recovery, why: why.clone(), fence_unknown: false });
+    fixture.automatic(false);
+    let done = fixture.night.world.commit(Change::FinishRecovery {
         recovery,
         ending: Ending::Cancelled,
         reason: why,
@@ -102,39 +103,38 @@ async fn after_a_recovery_the_same_refusal_is_news() {
         candidate_open: false,
     });
     assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
-    told.said_again().await;
-    assert_eq!(told.night.world.refusals().len(), 2);
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals().len(), 2);
 }
 
-/// Whoever is asked first says this; what comes of it, and how soon.
 #[tokio::test(start_paused = true)]
-async fn whoever_is_asked_first_may_veto_and_silence_has_its_answer() {
+async fn the_ask_first_hook_can_veto_and_a_timeout_follows_the_policy() {
     let no = Said::No("exit status: 1: a backup runs".into());
-    for (said, unanswered, begins) in [
+    for (hook_result, unanswered, begins) in [
         (Some(Said::Yes), "refuse", true),
         (Some(no), "go_on", false),
         (None, "go_on", true),
         (None, "refuse", false),
     ] {
-        let mut told = Told::new();
+        let mut fixture = Told::new();
         let first = serde_json::json!({"command": "may-i", "timeout_ms": 500, "unanswered": unanswered});
         let ask_first = Some(serde_json::from_value(first).unwrap());
         let policy = Box::new(Policy { ask_first, ..Policy::default() });
         let version = 1;
-        let done = told.night.world.commit(Change::SetPolicy { version, policy });
+        let done = fixture.night.world.commit(Change::SetPolicy { version, policy });
         assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
-        *told.night.world.says.lock().unwrap() = said.clone();
-        told.said_again().await;
-        assert_eq!(told.night.world.running().is_some(), begins, "{said:?} {unanswered}");
-        let refusals = told.night.world.refusals();
+        *fixture.night.world.says.lock().unwrap() = hook_result.clone();
+        fixture.said_again().await;
+        assert_eq!(fixture.night.world.running().is_some(), begins, "{hook_result:?} {unanswered}");
+        let refusals = fixture.night.world.refusals();
         let vetoed = refusals.iter().filter(|text| text.starts_with("FAILOVER_VETOED")).count();
         assert_eq!(vetoed, usize::from(!begins), "{refusals:?}");
     }
 }
 
 impl Told {
-    fn with_pre_hooks(said: Option<Said>) -> Self {
-        let told = Self::new();
+    fn with_pre_hooks(hook_result: Option<Said>) -> Self {
+        let fixture = Self::new();
         let hooks = serde_json::json!([
             {"command": "first"},
             {"command": "planned", "kinds": ["switchover"]},
@@ -143,9 +143,9 @@ impl Told {
         ]);
         let policy =
             Box::new(Policy { pre_hooks: serde_json::from_value(hooks).unwrap(), ..Policy::default() });
-        told.night.world.commit(Change::SetPolicy { version: 1, policy });
-        *told.night.world.says.lock().unwrap() = said;
-        told
+        fixture.night.world.commit(Change::SetPolicy { version: 1, policy });
+        *fixture.night.world.says.lock().unwrap() = hook_result;
+        fixture
     }
 
     fn hooks_run(&self) -> Vec<String> {
@@ -155,25 +155,25 @@ impl Told {
 
 #[tokio::test(start_paused = true)]
 async fn pre_hooks_run_in_order_and_a_veto_or_a_running_hook_holds_the_failover() {
-    for (said, run, begins) in [
+    for (hook_result, run, begins) in [
         (Some(Said::Yes), &["detected", "first", "fence"][..], true),
         (Some(Said::No("exit status: 1".into())), &["detected", "first"], false),
         (None, &["detected", "first"], false),
     ] {
-        let mut told = Told::with_pre_hooks(said);
-        told.said_again().await;
-        assert_eq!(told.hooks_run(), run);
-        assert_eq!(told.night.world.running().is_some(), begins);
+        let mut fixture = Told::with_pre_hooks(hook_result);
+        fixture.said_again().await;
+        assert_eq!(fixture.hooks_run(), run);
+        assert_eq!(fixture.night.world.running().is_some(), begins);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn detection_hooks_run_once_per_failure_even_with_recoveries_off() {
-    let mut told = Told::with_pre_hooks(Some(Said::Yes));
-    told.automatic(false);
-    told.said_again().await;
-    assert_eq!(told.hooks_run(), ["detected"]);
-    told.both_say(Finding::Healthy).await;
-    told.said_again().await;
-    assert_eq!(told.hooks_run(), ["detected", "detected"]);
+    let mut fixture = Told::with_pre_hooks(Some(Said::Yes));
+    fixture.automatic(false);
+    fixture.said_again().await;
+    assert_eq!(fixture.hooks_run(), ["detected"]);
+    fixture.both_say(Finding::Healthy).await;
+    fixture.said_again().await;
+    assert_eq!(fixture.hooks_run(), ["detected", "detected"]);
 }
