@@ -1,7 +1,7 @@
-//! One logged-in connection to one server: how it is dialled, what can go wrong with it, what is read over it.
+//! An authenticated connection to one database server: connecting, errors, and reading facts.
 //!
-//! Shared by `probe` (which decides when to look) and `executor` (which carries out steps); it decides nothing and
-//! keeps nothing beyond its connection. Nobody else talks to a server.
+//! `probe` (which schedules probes) and `executor` (which runs steps) both use this module, and all
+//! communication with servers goes through it. It makes no decisions.
 
 pub mod access;
 mod account;

@@ -1,4 +1,5 @@
-//! Sinks: who is told of what happened, as policy names them (docs/publishing.md), and how far each has come.
+//! Sinks: the hooks, webhooks and key-value stores that the policy notifies of events (docs/publishing.md),
+//! and their delivery progress.
 
 mod hooks;
 
@@ -9,33 +10,33 @@ use serde::{Deserialize, Serialize};
 pub use self::hooks::{ChangeKind, ChangeOutcome, Hook, OnFailure, PreHook, check_pre_hooks};
 use super::address::Address;
 
-/// Most sinks, and most kinds of events or clusters that one of them names.
+/// The maximum number of sinks, and of entries in any list of a sink or hook.
 const MOST: usize = 100;
-/// Longest name of a sink, of what it names in the nodes' files, of a kind or a cluster.
+/// The longest name of a sink, destination, event kind or cluster.
 const NAME_MAX: usize = 200;
-/// What one attempt may take, milliseconds.
+/// The allowed timeouts of one delivery attempt.
 const ATTEMPT_MS: RangeInclusive<u64> = 100..=3_600_000;
-/// How long a failover may wait for whoever is asked first, milliseconds.
+/// The allowed timeouts of the `ask_first` hook.
 const ASKED_MS: RangeInclusive<u64> = 50..=60_000;
-/// For how long one event is tried, milliseconds: up to 30 days.
+/// The allowed values of `give_up_after_ms`: up to 30 days.
 const TRIED_MS: RangeInclusive<u64> = 1_000..=2_592_000_000;
 
-/// One sink.
+/// A destination and the events that are delivered to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Sink {
-    /// What it is.
     pub to: Destination,
-    /// Kinds of events that it is told, as `quorate events` names them.
+    /// The kinds of event that it receives, as `quorate events` names them.
     #[serde(default = "new_primary")]
     pub events: Vec<String>,
-    /// Clusters whose events it is told, by alias or id; none: all, and what belongs to no cluster.
+    /// Aliases or ids of the clusters whose events it receives. An empty list selects all clusters and the
+    /// group's own events.
     #[serde(default)]
     pub clusters: Vec<String>,
-    /// How long one attempt may take.
+    /// The timeout of one delivery attempt.
     #[serde(default = "half_a_minute")]
     pub timeout_ms: u64,
-    /// For how long an event is tried that is not taken; the next ones wait meanwhile.
+    /// How long a failing delivery is retried. Later events wait meanwhile.
     #[serde(default = "an_hour")]
     pub give_up_after_ms: u64,
     /// The kinds of change whose events it receives. An empty list selects every event.
@@ -61,18 +62,20 @@ impl Sink {
     }
 }
 
-/// What is told. Programs and addresses stand in the nodes' own files, and policy names them: nobody runs or calls what he
-/// likes through the API, and no secret of an address is in the log.
+/// Where events are delivered. The policy holds only names; the programs and URLs are defined in each node's
+/// configuration file. An API user therefore cannot run arbitrary commands or call arbitrary URLs, and no
+/// secret in a URL reaches the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Destination {
-    /// A program of `[commands]`.
+    /// A program from `[commands]`.
     Command(String),
-    /// An address of `[webhooks]`.
+    /// A URL from `[webhooks]`.
     Webhook(String),
-    /// A key-value store of `[stores]`: it shows the present primaries, and is told of events by that alone.
+    /// A key-value store from `[stores]`. It holds the current primaries; events only trigger updates of
+    /// those.
     Store(String),
-    /// Programs of `[commands]` that run in order.
+    /// Programs from `[commands]` that run in order.
     Hooks(Vec<Hook>),
 }
 
@@ -97,44 +100,43 @@ impl fmt::Display for Destination {
     }
 }
 
-/// Who is asked before an automatic failover begins.
+/// A pre-failover hook that can veto an automatic failover (policy `ask_first`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AskFirst {
-    /// A program of `[commands]`; exit status 0 is a yes.
+    /// A program from `[commands]`. Exit status 0 allows the failover.
     pub command: String,
-    /// Clusters that it is asked about, by alias or id; none: all.
+    /// Aliases or ids of the clusters that it runs for. An empty list selects all.
     #[serde(default)]
     pub clusters: Vec<String>,
-    /// How long it may take.
     #[serde(default = "two_seconds")]
     pub timeout_ms: u64,
-    /// What holds where it gives no answer.
+    /// The action if the program gives no result.
     #[serde(default)]
     pub unanswered: Unanswered,
 }
 
-/// What silence means.
+/// The action if a hook times out, is killed or cannot be started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unanswered {
-    /// The failover begins.
+    /// Start the change anyway.
     #[default]
     GoOn,
-    /// It does not.
+    /// Refuse the change.
     Refuse,
 }
 
 impl AskFirst {
-    /// Checks it; the message names the key.
+    /// Validates the hook. The error message names the policy key.
     pub fn check(&self) -> Result<(), String> {
-        let long = self.clusters.len() > MOST;
-        match ASKED_MS.contains(&self.timeout_ms) && !self.command.is_empty() && !long {
+        let too_many_clusters = self.clusters.len() > MOST;
+        match ASKED_MS.contains(&self.timeout_ms) && !self.command.is_empty() && !too_many_clusters {
             true => Ok(()),
             false => {
-                let (least, most) = (ASKED_MS.start(), ASKED_MS.end());
+                let (min, max) = (ASKED_MS.start(), ASKED_MS.end());
                 Err(format!(
-                    "policy key `ask_first` needs a `command`, a `timeout_ms` of {least} to {most}, and at most {MOST} clusters"
+                    "policy key `ask_first` needs a `command`, a `timeout_ms` of {min} to {max}, and at most {MOST} clusters"
                 ))
             }
         }
@@ -145,16 +147,15 @@ fn two_seconds() -> u64 {
     2_000
 }
 
-/// The primary of a cluster, as stores show it.
+/// A cluster's primary, as it is published to key-value stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Primary {
     /// The cluster's alias, or its id.
     pub cluster: String,
-    /// Its id.
+    /// The cluster's id.
     pub id: String,
-    /// Counts the changes of its primary.
+    /// The number of times that the cluster's primary has changed.
     pub epoch: u64,
-    /// Where the primary is.
     pub address: Address,
 }
 
@@ -170,17 +171,17 @@ fn an_hour() -> u64 {
     3_600_000
 }
 
-/// An event's name: where it stands in the log. The same event has the same one, however often it is told.
+/// An event's position in the Raft log. It stays the same when the event is delivered again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EventId {
-    /// Log index.
+    /// The index of the log entry that produced the event.
     pub index: u64,
-    /// Counts the events of one index.
+    /// The event's number among those of that entry.
     pub part: u32,
 }
 
 impl EventId {
-    /// Behind all events of that index.
+    /// Returns an id that sorts after all events of the entry at `index`.
     pub fn after(index: u64) -> Self {
         Self { index, part: u32::MAX }
     }
@@ -192,12 +193,11 @@ impl fmt::Display for EventId {
     }
 }
 
-/// What a sink does not take.
+/// An event that could not be delivered to a sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Untold {
-    /// The event.
     pub event: EventId,
-    /// Why not, in a sentence.
+    /// The human-readable cause.
     pub why: String,
 }
 
@@ -213,16 +213,16 @@ pub struct SinkProgress {
     pub failed_group_event: Option<EventId>,
 }
 
-/// Checks the sinks of a policy; the message names the key.
+/// Validates the policy key `sinks`. The error message names the key.
 pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
-    let wrong = |what: String| Err(format!("policy key `sinks` {what}"));
+    let invalid = |what: String| Err(format!("policy key `sinks` {what}"));
     if sinks.len() > MOST {
-        return wrong(format!("has {} entries; {MOST} are the most", sinks.len()));
+        return invalid(format!("has {} entries; the limit is {MOST}", sinks.len()));
     }
     for (name, sink) in sinks {
         let hooks = sink.hooks();
         if hooks.is_empty() && matches!(sink.to, Destination::Hooks(_)) {
-            return wrong(format!("has an empty hook list for `{name}`"));
+            return invalid(format!("has an empty hook list for `{name}`"));
         }
         let lists = [&sink.events, &sink.clusters].into_iter().chain(hooks.iter().map(|hook| &hook.events));
         let commands = hooks.iter().map(|hook| &hook.command);
@@ -235,8 +235,9 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
         let kinds = hooks.iter().map(|hook| hook.kinds.len()).chain([sink.kinds.len()]);
         let mut lengths = lists.map(Vec::len).chain(kinds).chain([hooks.len()]);
         if lengths.any(|length| length > MOST) || names.any(|n| n.is_empty() || n.len() > NAME_MAX) {
-            return wrong(format!(
-                "has an entry `{name}` with a list of more than {MOST}, or a name that is not of 1 to {NAME_MAX} characters"
+            return invalid(format!(
+                "has an invalid entry `{name}`: lists may have at most {MOST} items, and names need \
+                 1 to {NAME_MAX} characters"
             ));
         }
         let times = [
@@ -245,8 +246,8 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
         ];
         for (key, value, allowed) in times {
             if !allowed.contains(&value) {
-                let (least, most) = (allowed.start(), allowed.end());
-                return wrong(format!("says `{key}` {value} for `{name}`; it must be {least} to {most}"));
+                let (min, max) = (allowed.start(), allowed.end());
+                return invalid(format!("sets `{key}` to {value} for `{name}`; it must be {min} to {max}"));
             }
         }
     }
@@ -262,9 +263,9 @@ mod tests {
         let sink: Sink = serde_json::from_str(r#"{"to": {"command": "page"}}"#).unwrap();
         assert_eq!(sink.events, ["published"]);
         assert_eq!(check(&BTreeMap::from([("pager".to_owned(), sink.clone())])), Ok(()));
-        let hasty = Sink { timeout_ms: 1, ..sink.clone() };
-        let said = check(&BTreeMap::from([("pager".to_owned(), hasty)])).unwrap_err();
-        assert_eq!(said, "policy key `sinks` says `timeout_ms` 1 for `pager`; it must be 100 to 3600000");
+        let too_short = Sink { timeout_ms: 1, ..sink.clone() };
+        let error = check(&BTreeMap::from([("pager".to_owned(), too_short)])).unwrap_err();
+        assert_eq!(error, "policy key `sinks` sets `timeout_ms` to 1 for `pager`; it must be 100 to 3600000");
         assert!(check(&BTreeMap::from([(String::new(), sink)])).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Where a server says that it stands.
+//! A server's location, as returned by the policy's `datacenter_query`.
 
 use std::fmt;
 
@@ -6,24 +6,24 @@ use serde::{Deserialize, Serialize};
 
 use super::words::tame;
 
-/// Longest name of a datacenter or a region.
+/// The longest name of a datacenter or region.
 const NAME_MAX: usize = 100;
 
-/// Its answer to policy `datacenter_query`.
+/// A server's result for policy `datacenter_query`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Site {
     /// The first column.
     pub datacenter: String,
-    /// The second, where there is one.
+    /// The second column, if there is one.
     pub region: Option<String>,
 }
 
 impl Site {
-    /// From the first row of the answer.
+    /// Parses the first row of the result.
     pub fn read(row: &[Option<String>]) -> Result<Self, String> {
         let name =
             |at: usize| Some(tame(row.get(at)?.as_deref()?.trim(), NAME_MAX)).filter(|name| !name.is_empty());
-        Ok(Self { datacenter: name(0).ok_or("the answer is empty")?, region: name(1) })
+        Ok(Self { datacenter: name(0).ok_or("the query returned no datacenter")?, region: name(1) })
     }
 }
 
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blanks_and_nulls_are_no_names() {
+    fn blank_and_null_names_are_ignored() {
         let read = |row: &[Option<&str>]| {
             let row: Vec<_> = row.iter().map(|value| value.map(str::to_owned)).collect();
             Site::read(&row).ok().map(|site| site.to_string())

@@ -1,29 +1,30 @@
-//! Text from outside, made fit to be kept, logged and shown on a terminal.
+//! Sanitizes and matches untrusted text, so that it can be stored, logged and shown on a terminal.
 
 mod redact;
 
 pub use self::redact::redact_passwords;
 
-/// At most `most` characters of `text`. What would move a cursor, change a direction of writing, hide, or begin a new
-/// line is written out (`\u{1b}`); what was cut off is shown as ` ...`.
-pub fn tame(text: &str, most: usize) -> String {
-    let mut tamed = String::with_capacity(text.len().min(most));
+/// Returns at most `max_chars` characters of `text`, followed by ` ...` if it was truncated. Control
+/// characters, invisible characters and changes of text direction are escaped, as in `\u{1b}`.
+pub fn tame(text: &str, max_chars: usize) -> String {
+    let mut sanitized = String::with_capacity(text.len().min(max_chars));
     for (n, c) in text.chars().enumerate() {
-        if n == most {
-            tamed.push_str(" ...");
+        if n == max_chars {
+            sanitized.push_str(" ...");
             break;
         }
         match is_plain(c) {
-            true => tamed.push(c),
-            false => tamed.extend(c.escape_default()),
+            true => sanitized.push(c),
+            false => sanitized.extend(c.escape_default()),
         }
     }
-    tamed
+    sanitized
 }
 
-/// Whether a character shows itself and does nothing else.
+/// Returns whether a character is safe to print: it is neither a control character nor invisible.
 pub fn is_plain(c: char) -> bool {
-    // Marks of direction and invisible ones (Unicode 16, general category Cf), line and paragraph separators.
+    // Direction marks and invisible characters (Unicode 16, general category Cf), and line and paragraph
+    // separators.
     let hidden = matches!(
         c,
         '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}'
@@ -32,7 +33,7 @@ pub fn is_plain(c: char) -> bool {
     !c.is_control() && !hidden
 }
 
-/// Whether it is a UUID as servers write it: 36 characters, either case.
+/// Returns whether the text is a UUID as servers print it: 36 characters, in either case.
 pub fn is_uuid(text: &str) -> bool {
     text.len() == 36
         && text.bytes().enumerate().all(|(i, byte)| match i {
@@ -41,7 +42,7 @@ pub fn is_uuid(text: &str) -> bool {
         })
 }
 
-/// Whether a text is like a pattern, in which `*` stands for anything.
+/// Returns whether the text matches a pattern in which `*` is a wildcard.
 pub fn is_like(text: &str, pattern: &str) -> bool {
     let mut parts = pattern.split('*');
     let (Some(start), Some(end)) = (parts.next(), parts.next_back()) else { return text == pattern };
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_steers_a_terminal_is_written_out() {
+    fn control_characters_are_escaped() {
         assert_eq!(tame("Zugriff verweigert für 'ä'", 99), "Zugriff verweigert für 'ä'");
         assert_eq!(tame("a\x1b[2J\nb\tc", 99), "a\\u{1b}[2J\\nb\\tc");
         assert_eq!(tame("\u{9b}2J \u{202e}gnp", 99), "\\u{9b}2J \\u{202e}gnp");
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn uuids_are_told_from_other_texts() {
+    fn uuids_are_recognized() {
         assert!(is_uuid("3E11FA47-71ca-11e1-9e33-c80aa9429562"));
         for text in [
             "",

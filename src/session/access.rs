@@ -1,5 +1,6 @@
-//! Trying beforehand what a failover will use on a server: grants, the replication account by a login of its own, TLS. Changes
-//! nothing there. Over connections of its own, seldom, and never while something is wrong.
+//! The access check, which tests in advance what a failover will need on a server: grants, a login with the
+//! replication account, and TLS. It changes nothing on the server. It uses its own connections, runs rarely,
+//! and never runs during a failure.
 
 use std::{
     collections::BTreeMap,
@@ -23,51 +24,52 @@ use crate::model::{
     words::{is_plain, tame},
 };
 
-/// Longest text of an account, a channel or a setting that is kept.
+/// The longest account name, channel name or setting that is kept.
 const TEXT_MAX: usize = 255;
-/// Longest path or list of ciphers (MySQL keeps 511 characters).
+/// The longest path or cipher list that is kept (MySQL stores 511 characters).
 const PATH_MAX: usize = 1_024;
 
-/// Settings that a check looks at. `SHOW` gives no error for those that a server does not have.
+/// The query for the settings that the checks use. `SHOW` does not fail on variables that a server lacks.
 const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('require_secure_transport','replica_net_timeout',\
     'slave_net_timeout','skip_replica_start','skip_slave_start','sync_relay_log','relay_log_recovery','max_connections',\
     'rpl_semi_sync_source_timeout','rpl_semi_sync_master_timeout','event_scheduler','performance_schema','transaction_read_only','gtid_strict_mode',\
     'persisted_globals_load')";
 
-/// Looks at one server as `account`, and logs in as `replication` where that is given.
+/// Runs the access check on one server as `account`. If `replication` is given, also tests a login with that
+/// account.
 pub async fn look(
     address: &Address,
     account: &Account,
     replication: Option<&Account>,
     node: u64,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Access, SessionError> {
-    let until = Instant::now() + within;
-    let left = || until.saturating_duration_since(Instant::now());
-    let options = SessionOptions { login_within: within, ..SessionOptions::new(Purpose::Probe, node) };
+    let deadline = Instant::now() + timeout;
+    let remaining = || deadline.saturating_duration_since(Instant::now());
+    let options = SessionOptions { login_within: timeout, ..SessionOptions::new(Purpose::Probe, node) };
     let mut session = Session::open(address, account, &options).await?;
     if session.version().is_binlog_server() {
-        return of_binlog_server(session, account, left()).await;
+        return of_binlog_server(session, account, remaining()).await;
     }
-    let asked = SystemTime::now();
-    let sets = session.run(&format!("{WHO}; {SETTINGS}"), left()).await?;
-    let who = sets.first().and_then(ResultSet::first);
+    let sent_at = SystemTime::now();
+    let sets = session.run(&format!("{WHO}; {SETTINGS}"), remaining()).await?;
+    let user_row = sets.first().and_then(ResultSet::first);
     let mut settings: Vec<(String, String)> = sets.get(1).map(settings).unwrap_or_default();
-    settings.extend(boot_settings(&mut session, left()).await?);
+    settings.extend(boot_settings(&mut session, remaining()).await?);
     let access = Access {
         flavor: session.flavor(),
         version: session.version().clone(),
-        account: quoted(who.and_then(|row| row.get("account")).unwrap_or(&account.user)),
-        grants: grants(&mut session, left()).await?,
+        account: quoted(user_row.and_then(|row| row.get("account")).unwrap_or(&account.user)),
+        grants: grants(&mut session, remaining()).await?,
         offers_tls: session.offers_tls(),
         demands_tls: settings.iter().any(|(name, value)| name == "require_secure_transport" && value == "ON"),
-        channels: channels(&mut session, left()).await?,
-        has_events: !names(&mut session, EVENTS, left()).await?.is_empty(),
-        movers: movers(&mut session, left()).await?,
-        clock_off_ms: who.and_then(|row| clock_off_ms(row.number("now_s")?, asked)),
+        channels: channels(&mut session, remaining()).await?,
+        has_events: !names(&mut session, EVENTS, remaining()).await?.is_empty(),
+        movers: movers(&mut session, remaining()).await?,
+        clock_off_ms: user_row.and_then(|row| clock_off_ms(row.number("now_s")?, sent_at)),
         settings,
         replication: match replication {
-            Some(replication) => login(address, replication, session.offers_tls(), node, left()).await,
+            Some(replication) => login(address, replication, session.offers_tls(), node, remaining()).await,
             None => Login::Unknown { why: "not tried".to_owned() },
         },
     };
@@ -75,11 +77,11 @@ pub async fn look(
     Ok(access)
 }
 
-/// It has neither grants nor settings to tell of, and is never a primary.
+/// Runs the access check on a binlog server, which has no grants or settings to read and is never a primary.
 async fn of_binlog_server(
     mut session: Session,
     account: &Account,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Access, SessionError> {
     let access = Access {
         flavor: session.flavor(),
@@ -88,18 +90,18 @@ async fn of_binlog_server(
         grants: None,
         offers_tls: session.offers_tls(),
         demands_tls: false,
-        channels: channels(&mut session, within).await?,
+        channels: channels(&mut session, timeout).await?,
         has_events: false,
         movers: Vec::new(),
         clock_off_ms: None,
         settings: Vec::new(),
-        replication: Login::Unknown { why: "not tried at a binlog server".to_owned() },
+        replication: Login::Unknown { why: "not tried on a binlog server".to_owned() },
     };
     session.close().await;
     Ok(access)
 }
 
-/// Whether the server at that address offers TLS; `None` where it does not say at once.
+/// Returns whether the server offers TLS, or `None` if a quick login fails.
 pub async fn offers_tls(address: &Address, account: &Account, node: u64) -> Option<bool> {
     let session = Session::open(address, account, &SessionOptions::new(Purpose::Probe, node)).await.ok()?;
     let offers = session.offers_tls();
@@ -107,7 +109,8 @@ pub async fn offers_tls(address: &Address, account: &Account, node: u64) -> Opti
     Some(offers)
 }
 
-/// The scheduler waits for the next one. Whoever may not see the events themselves sees that.
+/// The query that finds an event scheduler with an event waiting to run. It works even for an account that
+/// cannot see the events.
 const EVENTS: &str = "SELECT STATE AS name FROM information_schema.PROCESSLIST \
     WHERE USER='event_scheduler' AND STATE='Waiting for next activation'";
 
@@ -118,10 +121,10 @@ fn settings(set: &ResultSet) -> Vec<(String, String)> {
     set.rows().filter_map(read).collect()
 }
 
-/// Reads what the server can tell about the settings that it starts with.
+/// Reads what the server can report about the settings that it starts with.
 async fn boot_settings(
     session: &mut Session,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Vec<(String, String)>, SessionError> {
     let sql = match session.flavor() {
         Flavor::MySql => format!(
@@ -133,20 +136,21 @@ async fn boot_settings(
              WHERE VARIABLE_NAME='READ_ONLY' AND GLOBAL_VALUE_ORIGIN IN ('CONFIG','COMMAND-LINE')"
         ),
     };
-    match session.run(&sql, within).await {
+    match session.run(&sql, timeout).await {
         Ok(sets) => Ok(sets.first().map(settings).unwrap_or_default()),
         Err(error) if error.keeps_session() => Ok(Vec::new()),
         Err(error) => Err(error),
     }
 }
 
-/// The server read its clock after `asked`: it may be ahead by what the way took.
-fn clock_off_ms(server_s: f64, asked: SystemTime) -> Option<i64> {
-    let own_s = asked.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
+/// Returns how far the server's clock is ahead. The server read its clock after `sent_at`, so the result
+/// includes the network delay.
+fn clock_off_ms(server_s: f64, sent_at: SystemTime) -> Option<i64> {
+    let own_s = sent_at.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
     Some(((server_s - own_s) * 1_000.0) as i64)
 }
 
-/// Columns of a channel's status that a new channel is told again, and the option each is (both flavours).
+/// The TLS columns of a channel's status, each with the option that sets it on a new channel (both flavors).
 const TLS_OPTIONS: [(&str, &str); 10] = [
     ("source_ssl_ca_file", "SSL_CA"),
     ("source_ssl_ca_path", "SSL_CAPATH"),
@@ -160,14 +164,15 @@ const TLS_OPTIONS: [(&str, &str); 10] = [
     ("source_public_key_path", "PUBLIC_KEY_PATH"),
 ];
 
-/// `RESET REPLICA ALL` forgets all of it: it is remembered here for the day on which this server is a replica again.
-async fn channels(session: &mut Session, within: Duration) -> Result<Vec<Follows>, SessionError> {
+/// Reads the channels' connection settings. `RESET REPLICA ALL` erases them at a promotion, so they are kept
+/// for when the server becomes a replica again.
+async fn channels(session: &mut Session, timeout: Duration) -> Result<Vec<Follows>, SessionError> {
     let sql = match session.flavor() {
         Flavor::MySql if session.version().at_least((8, 0, 22)) => "SHOW REPLICA STATUS",
         Flavor::MySql => "SHOW SLAVE STATUS",
         Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
     };
-    let sets = match session.run(sql, within).await {
+    let sets = match session.run(sql, timeout).await {
         Ok(sets) => sets,
         Err(error) if error.keeps_session() => return Ok(Vec::new()),
         Err(error) => return Err(error),
@@ -182,20 +187,20 @@ async fn channels(session: &mut Session, within: Duration) -> Result<Vec<Follows
 }
 
 fn tls_options(row: &Row<'_>) -> TlsOptions {
-    let told = TLS_OPTIONS.iter().filter_map(|(column, option)| {
+    let options = TLS_OPTIONS.iter().filter_map(|(column, option)| {
         let value = row.filled(column)?;
         let value = match *option {
             "SSL_VERIFY_SERVER_CERT" => u8::from(row.switch(column)?).to_string(),
             _ => value.to_owned(),
         };
-        // A path that steers a terminal is none.
+        // Drop values that are too long or contain control characters.
         (value.chars().count() <= PATH_MAX && value.chars().all(is_plain))
             .then(|| ((*option).to_owned(), value))
     });
-    told.collect()
+    options.collect()
 }
 
-/// `user@host` as a statement names it.
+/// Quotes `user@host` for use in a statement.
 fn quoted(account: &str) -> String {
     let account = tame(account, TEXT_MAX);
     match account.rsplit_once('@') {
@@ -204,10 +209,10 @@ fn quoted(account: &str) -> String {
     }
 }
 
-/// Without a name it tells of the roles that are switched on, too (both flavours). `None`: the server says nothing that is
-/// understood, which proves nothing.
-async fn grants(session: &mut Session, within: Duration) -> Result<Option<Grants>, SessionError> {
-    let sets = match session.run("SHOW GRANTS", within).await {
+/// Reads the session's grants. `SHOW GRANTS` without an account name includes the active roles on both
+/// flavors. Returns `None` if the result is unusable, which does not mean that a privilege is missing.
+async fn grants(session: &mut Session, timeout: Duration) -> Result<Option<Grants>, SessionError> {
+    let sets = match session.run("SHOW GRANTS", timeout).await {
         Ok(sets) => sets,
         Err(error) if error.keeps_session() => return Ok(None),
         Err(error) => return Err(error),
@@ -217,43 +222,44 @@ async fn grants(session: &mut Session, within: Duration) -> Result<Option<Grants
     Ok((!lines.is_empty()).then(|| Grants::parse(lines)))
 }
 
-/// A login as a replica's receiver does it: over TLS where the server offers that, with whoever answers where no authority is
-/// named, since an account that demands TLS is refused without it like one with another password (1045). One refusal is enough:
-/// accounts may lock themselves after a few.
+/// Logs in the way a replica's receiver does. It uses TLS if the server offers it, without verifying the
+/// certificate unless a CA is configured, because an account that requires TLS is otherwise refused with the
+/// same error as a wrong password (1045). It stops after one refusal, because accounts may lock after a few
+/// failed logins.
 async fn login(
     address: &Address,
     replication: &Account,
     offers_tls: bool,
     node: u64,
-    within: Duration,
+    timeout: Duration,
 ) -> Login {
     let plain = replication.tls == Tls::Off;
-    let ways: &[bool] = if plain && offers_tls { &[true, false] } else { &[false] };
+    let tls_attempts: &[bool] = if plain && offers_tls { &[true, false] } else { &[false] };
     let mut why = String::new();
-    for any_tls in ways.iter().copied() {
+    for any_tls in tls_attempts.iter().copied() {
         let options =
-            SessionOptions { login_within: within, any_tls, ..SessionOptions::new(Purpose::Probe, node) };
+            SessionOptions { login_within: timeout, any_tls, ..SessionOptions::new(Purpose::Probe, node) };
         match Session::open(address, replication, &options).await {
-            Ok(session) => return let_in(session, &replication.user, any_tls || !plain, within).await,
+            Ok(session) => return let_in(session, &replication.user, any_tls || !plain, timeout).await,
             Err(SessionError::AccessDenied { code, message }) => {
                 return Login::Refused { user: replication.user.clone(), code, why: message, worked: false };
             }
-            // Perhaps one of TLS: without it there may be a way.
+            // TLS may be the cause, so the next attempt, if any, goes without it.
             Err(error) => why = error.to_string(),
         }
     }
     Login::Unknown { why }
 }
 
-/// Whether a replica that is given this account would be let in there, and served, as far as this node can tell.
+/// Returns whether a replica could log in with this account and replicate, as far as this node can tell.
 pub async fn lets_in(address: &Address, replication: &Account, node: u64) -> bool {
     login(address, replication, true, node, LOGIN_WITHIN).await.serves()
 }
 
-async fn let_in(mut session: Session, user: &str, over_tls: bool, within: Duration) -> Login {
-    let known = session.run("SELECT CURRENT_USER() AS account", within).await;
-    let account = known.ok().and_then(|sets| Some(quoted(sets.first()?.first()?.get("account")?)));
-    let grants = grants(&mut session, within).await.ok().flatten();
+async fn let_in(mut session: Session, user: &str, over_tls: bool, timeout: Duration) -> Login {
+    let current_user = session.run("SELECT CURRENT_USER() AS account", timeout).await;
+    let account = current_user.ok().and_then(|sets| Some(quoted(sets.first()?.first()?.get("account")?)));
+    let grants = grants(&mut session, timeout).await.ok().flatten();
     session.close().await;
     Login::Works {
         account: account.unwrap_or_else(|| quoted(user)),
@@ -262,15 +268,16 @@ async fn let_in(mut session: Session, user: &str, over_tls: bool, within: Durati
     }
 }
 
-/// What points this server elsewhere without asking.
-async fn movers(session: &mut Session, within: Duration) -> Result<Vec<Mover>, SessionError> {
+/// Finds mechanisms outside Quorate that can re-point this server.
+async fn movers(session: &mut Session, timeout: Duration) -> Result<Vec<Mover>, SessionError> {
     let mut found = Vec::new();
     if session.flavor() == Flavor::MySql && session.version().at_least((8, 0, 22)) {
         let sql = "SELECT CHANNEL_NAME AS name FROM performance_schema.replication_connection_configuration \
                    WHERE SOURCE_CONNECTION_AUTO_FAILOVER='1'";
-        for name in names(session, sql, within).await? {
+        for name in names(session, sql, timeout).await? {
             found.push(Mover {
-                what: format!("channel '{name}' has SOURCE_CONNECTION_AUTO_FAILOVER=1: its receiver goes to another source by itself"),
+                what: format!("channel '{name}' has SOURCE_CONNECTION_AUTO_FAILOVER=1, so it switches to \
+                     another source automatically"),
                 mend: format!(
                     "STOP REPLICA FOR CHANNEL {channel}; CHANGE REPLICATION SOURCE TO SOURCE_CONNECTION_AUTO_FAILOVER=0 \
                      FOR CHANNEL {channel}; START REPLICA FOR CHANNEL {channel}",
@@ -279,30 +286,34 @@ async fn movers(session: &mut Session, within: Duration) -> Result<Vec<Mover>, S
             });
         }
     }
-    // MaxScale's monitors hold it while they may act, where they cooperate.
+    // With cooperative monitoring, the active MaxScale monitor holds this lock.
     let sql = "SELECT 'MaxScale' AS name FROM DUAL WHERE IS_USED_LOCK('maxscale_mariadbmonitor') IS NOT NULL";
-    for _ in names(session, sql, within).await? {
+    for _ in names(session, sql, timeout).await? {
         found.push(Mover {
-            what: "a monitor of MaxScale holds its lock here: it may promote and re-point servers".to_owned(),
-            mend:
-                "set auto_failover=false, auto_rejoin=false and enforce_read_only_slaves=false in its monitor"
-                    .to_owned(),
+            what: "a MaxScale monitor holds its lock on this server and may promote and re-point servers"
+                .to_owned(),
+            mend: "set auto_failover=false, auto_rejoin=false and enforce_read_only_slaves=false in \
+                 the MaxScale monitor"
+                .to_owned(),
         });
     }
     let sql = "SELECT DISTINCT USER AS name FROM information_schema.PROCESSLIST \
                WHERE USER IN ('orchestrator','orc_client_user','orchestrator_srv','replication-manager','mha','mhauser')";
-    for name in names(session, sql, within).await? {
+    for name in names(session, sql, timeout).await? {
         found.push(Mover {
-            what: format!("account '{name}' is connected, as another failover manager's would be"),
-            mend: "stop that manager, or its automatic recoveries".to_owned(),
+            what: format!(
+                "account '{name}' is connected, which suggests that another failover manager is running"
+            ),
+            mend: "stop that manager, or disable its automatic recoveries".to_owned(),
         });
     }
     Ok(found)
 }
 
-/// What the server does not know, or does not show to this account, is not there.
-async fn names(session: &mut Session, sql: &str, within: Duration) -> Result<Vec<String>, SessionError> {
-    match session.run(sql, within).await {
+/// Returns the column `name` of a query's result. An SQL error, such as an unknown table or a missing
+/// privilege, gives an empty list.
+async fn names(session: &mut Session, sql: &str, timeout: Duration) -> Result<Vec<String>, SessionError> {
+    match session.run(sql, timeout).await {
         Ok(sets) => Ok(sets
             .iter()
             .flat_map(|set| set.rows().map(|row| row.words("name", TEXT_MAX)).collect::<Vec<_>>())
@@ -312,18 +323,20 @@ async fn names(session: &mut Session, sql: &str, within: Duration) -> Result<Vec
     }
 }
 
-/// Pause after the first refused login; doubles with each. Some accounts lock themselves after a few.
+/// The backoff after the first refused login. It doubles with each refusal, because some accounts lock after
+/// a few.
 const REFUSED_PAUSE: Duration = Duration::from_secs(50);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(1_600);
 
-/// What was found out about each server, as it was last looked at; shared by whoever looks and whoever acts.
+/// The latest access check result of each server, shared between the tasks that check and those that change
+/// servers.
 #[derive(Debug, Clone, Default)]
 pub struct Accesses(Arc<Mutex<BTreeMap<Address, Entry>>>);
 
 #[derive(Debug, Clone)]
 struct Entry {
     access: Arc<Access>,
-    /// How often in a row the replication account was refused, and when it is tried again.
+    /// The number of consecutive refusals of the replication account, and when to try it again.
     refused: Option<(u32, Instant)>,
 }
 
@@ -332,19 +345,19 @@ impl Accesses {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is known of the server at that address.
+    /// Returns the latest result for the server at `address`.
     pub fn of(&self, address: &Address) -> Option<Arc<Access>> {
         self.all().get(address).map(|entry| entry.access.clone())
     }
 
-    /// Whether the replication account may be tried there again.
+    /// Returns whether the backoff after a refused replication login has expired.
     pub fn may_try(&self, address: &Address) -> bool {
         let refused = self.all().get(address).and_then(|entry| entry.refused);
-        refused.is_none_or(|(_, again)| Instant::now() >= again)
+        refused.is_none_or(|(_, retry_at)| Instant::now() >= retry_at)
     }
 
-    /// Takes in what was found. Of a login that was not `tried` the last one counts; and a primary has no channel: what its last one
-    /// had stays on record.
+    /// Stores a new result. If the replication login was not `tried`, the previous login result is kept. If
+    /// the server has no channel, as on a primary, its previous channels are kept.
     pub fn note(&self, address: &Address, mut access: Access, tried: bool) -> Arc<Access> {
         let mut all = self.all();
         let before = all.remove(address);
@@ -364,9 +377,9 @@ impl Accesses {
         let refused = match (&access.replication, before.and_then(|entry| entry.refused)) {
             (_, refused) if !tried => refused,
             (Login::Refused { .. }, refused) => {
-                let times = refused.map_or(0, |(times, _)| times);
-                let pause = (REFUSED_PAUSE * 2_u32.pow(times.min(5))).min(REFUSED_PAUSE_MAX);
-                Some((times.saturating_add(1), Instant::now() + pause))
+                let refusals = refused.map_or(0, |(refusals, _)| refusals);
+                let backoff = (REFUSED_PAUSE * 2_u32.pow(refusals.min(5))).min(REFUSED_PAUSE_MAX);
+                Some((refusals.saturating_add(1), Instant::now() + backoff))
             }
             _ => None,
         };
@@ -375,14 +388,14 @@ impl Accesses {
         access
     }
 
-    /// What encrypted the last channel of `server`; where it never had one, that of a fellow which replicates from it or from
-    /// `source`.
+    /// Returns the TLS options of the last channel of `server`. If it never had one, returns those of another
+    /// replica that replicates from `server` or from `source`.
     pub fn tls_options(&self, server: &Address, source: &Address) -> Option<TlsOptions> {
         let all = self.all();
         if let Some(own) = all.get(server).and_then(|entry| entry.access.channels.first()) {
             return own.tls.clone();
         }
         let mut channels = all.values().flat_map(|entry| &entry.access.channels);
-        channels.find(|fellow| fellow.source == *source || fellow.source == *server)?.tls.clone()
+        channels.find(|channel| channel.source == *source || channel.source == *server)?.tls.clone()
     }
 }

@@ -1,4 +1,5 @@
-//! How a node logs in to servers. What must stay secret here has no `Debug` and no `Display` that shows it.
+//! The credentials with which a node logs in to servers. No `Debug` or `Display` output here reveals a
+//! secret.
 
 use std::{
     fmt,
@@ -6,29 +7,28 @@ use std::{
     sync::{Arc, PoisonError, RwLock},
 };
 
-/// A password. Printed as `***`, wherever it ends up. Clones are the same one: where it is replaced, all of them know the new.
+/// A password, which always prints as `***`. Clones share the value, so replacing it updates all of them.
 #[derive(Clone)]
 pub struct Secret(Arc<RwLock<String>>);
 
 impl Secret {
-    /// Wraps a password.
     pub fn new(text: impl Into<String>) -> Self {
         Self(Arc::new(RwLock::new(text.into())))
     }
 
-    /// The password itself, for the login packet or a `CHANGE ...` statement and nothing else.
+    /// Returns the password. Use it only for the login packet or a `CHANGE ...` statement.
     pub fn expose(&self) -> String {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whoever logs in from now on uses this one; whether it is another.
+    /// Sets the password for all future logins. Returns whether it changed.
     pub fn replace(&self, text: &str) -> bool {
-        let mut now = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        let other = *now != text;
-        if other {
-            *now = text.into();
+        let mut current = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let changed = *current != text;
+        if changed {
+            *current = text.into();
         }
-        other
+        changed
     }
 }
 
@@ -46,55 +46,52 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Whether a login is wrapped in TLS, and whom it then trusts.
+/// Whether a connection uses TLS, and which certificates it trusts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tls {
-    /// Plain TCP. `caching_sha2_password` then sends the password encrypted with the server's RSA key, which an active
-    /// attacker on the way can replace: only for networks that are trusted.
+    /// Plain TCP. `caching_sha2_password` then encrypts the password with the server's RSA key, which a
+    /// man-in-the-middle can replace. Use this on trusted networks only.
     Off,
-    /// TLS or no login.
+    /// The login fails without TLS.
     Required {
-        /// PEM file of the authority that signed the servers' certificates; `None`: the public authorities.
+        /// The PEM file of the CA that signed the servers' certificates. `None` means the public CAs.
         ca: Option<PathBuf>,
-        /// PEM files of this node's certificate and key, where servers ask for one.
+        /// The PEM files of this node's client certificate and key, if servers require them.
         identity: Option<(PathBuf, PathBuf)>,
-        /// Name to expect in the certificate in place of the host that was dialled.
+        /// The name to expect in the certificate, instead of the server's host name.
         host_name: Option<String>,
-        /// Whether the certificate's names are compared at all. The certificates that MySQL makes for itself carry no
-        /// usable name (MySQL 8.4 manual, 8.3.3.1), so only their authority can be checked.
+        /// Whether to verify the certificate's name. MySQL's auto-generated certificates have no usable name
+        /// (MySQL 8.4 manual, 8.3.3.1), so only their CA can be verified.
         check_name: bool,
     },
 }
 
-/// An account on the servers and how its logins travel.
+/// A database account and its TLS settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// Account name.
     pub user: String,
-    /// Its password.
     pub password: Secret,
-    /// Transport.
     pub tls: Tls,
 }
 
 impl Account {
-    /// An account that logs in over plain TCP.
+    /// Returns an account that logs in over plain TCP.
     pub fn plain(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self { user: user.into(), password: Secret::new(password), tls: Tls::Off }
     }
 }
 
-/// What a session is for; shown on the server among the connection's attributes.
+/// What a session is used for. The server shows it in the connection's attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// Reading facts.
     Probe,
-    /// Carrying out steps.
+    /// Executing steps.
     Executor,
 }
 
 impl Purpose {
-    /// As the connection attribute `quorate_purpose` says it.
+    /// Returns the value of the connection attribute `quorate_purpose`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Probe => "probe",
@@ -108,12 +105,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_account_shows_its_password() {
+    fn debug_output_hides_the_password() {
         let account = Account::plain("quorate", "canary-5e1f");
         assert!(!format!("{account:?} {account:#?}").contains("canary"));
         let held = account.clone();
         assert!(account.password.replace("canary-77aa") && !account.password.replace("canary-77aa"));
-        assert_eq!(held.password.expose(), "canary-77aa", "whoever holds it knows the new one");
+        assert_eq!(held.password.expose(), "canary-77aa", "clones must see the new password");
         account.password.replace("canary-5e1f");
         assert_eq!(account.password.expose(), "canary-5e1f");
     }

@@ -1,4 +1,5 @@
-//! A session: one driver connection that is never used again once it may be out of step.
+//! A session: one driver connection, which is never reused once its requests and responses may be out of
+//! sync.
 
 use std::{collections::HashMap, fmt, panic::AssertUnwindSafe, path::Path, time::Duration};
 
@@ -20,25 +21,25 @@ use crate::{
     wire::pem,
 };
 
-/// How a session is opened.
+/// Options for opening a session.
 #[derive(Debug, Clone)]
 pub struct SessionOptions {
-    /// Bound of dialling, greeting and login together. Default 1 s.
+    /// The timeout for connecting, the greeting and the login together. Default 1 s.
     pub login_within: Duration,
-    /// Pause before an unanswered connection request is sent again. Default 250 ms.
+    /// The delay before another connection attempt starts alongside an unanswered one. Default 250 ms.
     pub dial_again: Duration,
-    /// What it is for.
     pub purpose: Purpose,
-    /// Number of this node, shown among the connection's attributes; 0 where there is none.
+    /// This node's id, shown in the connection's attributes; 0 if there is none.
     pub node: u64,
     /// `lock_wait_timeout` of the session, seconds: how long one statement may wait for metadata or global locks.
     pub lock_wait_s: u32,
-    /// Where the account asks for no TLS: TLS all the same, with whoever answers, as a receiver without an authority connects.
+    /// Whether to use TLS without certificate verification when the account has no TLS settings, as a replica
+    /// without a CA does.
     pub any_tls: bool,
 }
 
 impl SessionOptions {
-    /// The defaults for `purpose`.
+    /// Returns the default options for `purpose`.
     pub fn new(purpose: Purpose, node: u64) -> Self {
         Self {
             login_within: LOGIN_WITHIN,
@@ -51,30 +52,36 @@ impl SessionOptions {
     }
 }
 
-/// What a multi-statement brought: the result sets of the statements that were done, and the error that ended it.
+/// The response to a multi-statement query: the result sets of the completed statements, and the error that
+/// stopped it.
 #[derive(Debug)]
 pub struct Answer {
-    /// One for each statement done, empty where it returns none.
+    /// One result set per completed statement. It is empty if the statement returns no rows.
     pub sets: Vec<ResultSet>,
-    /// The server's error to the statement after those; later statements were not begun.
+    /// The server's error for the next statement. Later statements did not run.
     pub error: Option<SessionError>,
 }
 
-/// A logged-in connection. mysql_async is not cancel-safe: a query whose future is dropped leaves its answer in the
-/// stream for the next one to take for its own. So the connection is taken out for each statement and put back only
-/// after a whole answer; after a time-out, an I/O error or a dropped future the session is cut and stays closed.
+/// An authenticated connection to a server.
+///
+/// mysql_async is not cancel-safe: if a query's future is dropped, its response stays in the stream, and the
+/// next query reads it as its own. So the driver connection is taken out for each query and put back only
+/// after a complete response. After a timeout, an I/O error or a dropped future, the session is closed for
+/// good.
 pub struct Session {
     pub(super) conn: Option<Conn>,
     pub(super) end: LineEnd,
     greeting: Greeting,
-    /// Settings that go before the first statement, in its round trip.
+    /// The `SET SESSION` statement that is still to be sent, in the same round trip as the first query.
     settings: Option<String>,
 }
 
-/// `require_secure_transport` is on (MySQL); MariaDB, and accounts that demand TLS, say the same as of a wrong password.
+/// Errors that may mean that the server requires TLS. MySQL's `require_secure_transport` gives 3159. MariaDB,
+/// and accounts that require TLS, give 1045, the same as for a wrong password.
 const INSECURE: [u16; 2] = [3159, 1045];
 
-/// Cuts the line unless it is told that the answer was whole: a drop in the middle of an await ends up here.
+/// Closes the transport when dropped, unless it was disarmed after a complete response. This handles a future
+/// that is dropped mid-await.
 struct CutOnDrop(Option<LineEnd>);
 
 impl Drop for CutOnDrop {
@@ -86,8 +93,8 @@ impl Drop for CutOnDrop {
 }
 
 impl Session {
-    /// Dials, reads the greeting and logs in, all within `options.login_within`. A server that lets nobody in without TLS gets TLS,
-    /// also where the account asks for none.
+    /// Connects, reads the greeting and logs in, all within `options.login_within`. If the server may have
+    /// refused the login for lack of TLS, retries with TLS even though the account has no TLS settings.
     pub async fn open(
         address: &Address,
         account: &Account,
@@ -111,97 +118,99 @@ impl Session {
     ) -> Result<Self, SessionError> {
         let deadline = Instant::now() + options.login_within;
         let plain = account.tls == Tls::Off && !options.any_tls;
-        let line = line::dial(address, plain, deadline, options.dial_again).await?;
-        let mut cut = CutOnDrop(Some(line.end.clone()));
+        let transport = line::dial(address, plain, deadline, options.dial_again).await?;
+        let mut close_guard = CutOnDrop(Some(transport.end.clone()));
         let tls = match &account.tls {
             Tls::Off if options.any_tls => Some(SslOpts::default().with_danger_accept_invalid_certs(true)),
             tls => self::tls(address, tls).await?,
         };
-        let opts = driver_options(line.entrance.port(), account, tls, options);
+        let opts = driver_options(transport.entrance.port(), account, tls, options);
         let login = timeout_at(deadline, unpanicked(Conn::new(opts))).await;
         let conn = match login {
             Ok(Ok(Ok(conn))) => conn,
-            Ok(Ok(Err(error))) => return Err(failed_login(error.into(), &line.end, &account.tls)),
+            Ok(Ok(Err(error))) => return Err(failed_login(error.into(), &transport.end, &account.tls)),
             Ok(Err(nonsense)) => return Err(nonsense),
             Err(_) => return Err(SessionError::Silent { awaited: "login", after: options.login_within }),
         };
-        cut.0 = None;
-        line.end.logged_in();
-        let Greeting { flavor, version, .. } = &line.greeting;
-        // A binlog server has none, and takes one statement at a time.
+        close_guard.0 = None;
+        transport.end.logged_in();
+        let Greeting { flavor, version, .. } = &transport.greeting;
+        // A binlog server has no session settings, and accepts only one statement at a time.
         let settings = (!version.is_binlog_server()).then(|| settings(*flavor, version, options));
-        Ok(Self { conn: Some(conn), end: line.end, greeting: line.greeting, settings })
+        Ok(Self { conn: Some(conn), end: transport.end, greeting: transport.greeting, settings })
     }
 
-    /// Dialect, as the greeting told it.
+    /// Returns the server's flavor, according to its greeting.
     pub fn flavor(&self) -> Flavor {
         self.greeting.flavor
     }
 
-    /// Version, as the greeting told it.
+    /// Returns the server's version, according to its greeting.
     pub fn version(&self) -> &Version {
         &self.greeting.version
     }
 
-    /// Whether the server offers TLS, as the greeting told it.
+    /// Returns whether the server offers TLS, according to its greeting.
     pub fn offers_tls(&self) -> bool {
         self.greeting.tls
     }
 
-    /// Connection id on the server.
+    /// Returns the connection id on the server.
     pub fn id(&self) -> Option<u32> {
         self.conn.as_ref().map(Conn::id)
     }
 
-    /// Whether statements can still be sent, as far as is known.
+    /// Returns whether the session is still usable, as far as is known.
     pub fn is_open(&self) -> bool {
         self.conn.is_some() && self.end.why().is_none()
     }
 
-    /// Resolves as soon as the server's side of the connection has ended, with the reason. Cancel-safe; several may wait.
+    /// Resolves with the reason as soon as the server closes the connection. It is cancel-safe, and several
+    /// tasks may wait.
     pub fn ended(&self) -> impl Future<Output = String> + Send + use<> {
         let mut end = self.end.clone();
         async move { end.ended().await }
     }
 
-    /// The connection under it, to cut it from outside.
+    /// Returns a handle with which another task can close the connection.
     pub fn line(&self) -> LineEnd {
         self.end.clone()
     }
 
-    /// Runs statements joined by `;` in one round trip; the result sets, or the first error.
-    pub async fn run(&mut self, sql: &str, within: Duration) -> Result<Vec<ResultSet>, SessionError> {
-        let answer = self.run_all(sql, within).await?;
-        match answer.error {
-            None => Ok(answer.sets),
+    /// Runs `;`-separated statements in one round trip. Returns their result sets, or the first error.
+    pub async fn run(&mut self, sql: &str, timeout: Duration) -> Result<Vec<ResultSet>, SessionError> {
+        let result = self.run_all(sql, timeout).await?;
+        match result.error {
+            None => Ok(result.sets),
             Some(error) => Err(error),
         }
     }
 
-    /// The same, with what was done before an error. `Err`: the session is gone, and whatever was not answered may
-    /// still happen.
-    pub async fn run_all(&mut self, sql: &str, within: Duration) -> Result<Answer, SessionError> {
+    /// Runs `;`-separated statements in one round trip, and also returns the results that preceded an SQL
+    /// error. `Err` means that the session is closed, and that unanswered statements may still take effect.
+    pub async fn run_all(&mut self, sql: &str, timeout: Duration) -> Result<Answer, SessionError> {
         let Some(mut conn) = self.conn.take() else {
             return Err(SessionError::Closed(self.end.why().unwrap_or_else(|| "by this node".to_owned())));
         };
-        let mut cut = CutOnDrop(Some(self.end.clone()));
+        let mut close_guard = CutOnDrop(Some(self.end.clone()));
         let settings = self.settings.take();
-        let whole = match &settings {
+        let batch = match &settings {
             Some(settings) => format!("{settings}; {sql}"),
             None => sql.to_owned(),
         };
-        let answer = timeout_at(Instant::now() + within, unpanicked(collect(&mut conn, &whole))).await;
-        let (mut sets, error) = match answer {
-            Err(_) => return Err(SessionError::Silent { awaited: "answer", after: within }),
+        let response = timeout_at(Instant::now() + timeout, unpanicked(collect(&mut conn, &batch))).await;
+        let (mut sets, error) = match response {
+            Err(_) => return Err(SessionError::Silent { awaited: "answer", after: timeout }),
             Ok(Err(nonsense)) => return Err(nonsense),
             Ok(Ok((sets, Some(error)))) if !error.keeps_session() => {
-                // The sets before it are lost with the session: nobody may act on half an answer.
+                // Earlier result sets are discarded with the session, because callers must not act on a
+                // partial response.
                 drop(sets);
                 return Err(refused_instead(error, &self.end));
             }
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(response)) => response,
         };
-        cut.0 = None;
+        close_guard.0 = None;
         self.conn = Some(conn);
         if settings.is_some() && !sets.is_empty() {
             sets.remove(0);
@@ -211,7 +220,8 @@ impl Session {
         Ok(Answer { sets, error })
     }
 
-    /// Says goodbye, so that the server counts no aborted connection. Bounded at 100 ms.
+    /// Closes the session cleanly, so that the server does not count an aborted connection. Waits at most 100
+    /// ms.
     pub async fn close(mut self) {
         if let Some(conn) = self.conn.take() {
             let goodbye = unpanicked(conn.disconnect());
@@ -222,20 +232,22 @@ impl Session {
 }
 
 impl fmt::Debug for Session {
-    /// The driver's own `Debug` prints the password: it is never used.
+    /// Avoids the driver's `Debug` output, which contains the password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Session({} {}, connection {:?})", self.flavor(), self.version(), self.id())
     }
 }
 
-/// mysql_async 0.37 has assertions that a server's bytes reach (an empty row, an RSA key that is none, a second change of
-/// the login method). What they stop is this one connection, which its caller then cuts.
+/// Turns a panic in the driver into an error. mysql_async 0.37 has assertions that server input can trigger:
+/// an empty row, an invalid RSA key, or a second authentication switch. Only this connection is affected, and
+/// the caller closes it.
 async fn unpanicked<T>(work: impl Future<Output = T>) -> Result<T, SessionError> {
-    let nonsense = |_| SessionError::Protocol("the server's bytes make no sense to the driver".to_owned());
-    AssertUnwindSafe(work).catch_unwind().await.map_err(nonsense)
+    let unparsable = |_| SessionError::Protocol("the driver cannot parse the server's data".to_owned());
+    AssertUnwindSafe(work).catch_unwind().await.map_err(unparsable)
 }
 
-/// The server was cut off for what it sent: the driver only saw the end.
+/// Returns the guard's reason instead of `error` if the guard rejected the server's data. The driver then saw
+/// only a closed connection.
 fn refused_instead(error: SessionError, end: &LineEnd) -> SessionError {
     match end.refused() {
         Some(why) => SessionError::Protocol(why.to_owned()),
@@ -243,7 +255,8 @@ fn refused_instead(error: SessionError, end: &LineEnd) -> SessionError {
     }
 }
 
-/// rustls and the driver's reader of packets report what they do not understand alike.
+/// Classifies a login error. rustls and the driver's packet reader report invalid data alike, so without TLS
+/// it is a protocol error.
 fn failed_login(error: SessionError, end: &LineEnd, tls: &Tls) -> SessionError {
     match refused_instead(error, end) {
         SessionError::Tls(why) if *tls == Tls::Off => SessionError::Protocol(why),
@@ -251,7 +264,8 @@ fn failed_login(error: SessionError, end: &LineEnd, tls: &Tls) -> SessionError {
     }
 }
 
-/// Most rows and result sets of one answer together. Process lists have at most 100,000 (`max_connections`).
+/// The maximum total of rows and result sets in one response. A process list has at most 100,000 rows
+/// (`max_connections`).
 const ROWS_MAX: usize = 200_000;
 
 async fn collect(conn: &mut Conn, sql: &str) -> (Vec<ResultSet>, Option<SessionError>) {
@@ -269,7 +283,7 @@ async fn collect(conn: &mut Conn, sql: &str) -> (Vec<ResultSet>, Option<SessionE
                 Ok(Some(row)) if rows.len() < room => rows.push(row),
                 Ok(Some(_)) => return (sets, Some(too_much())),
                 Ok(None) => break,
-                // It failed while it ran: it was not done.
+                // The statement failed while it ran, so it does not count as completed.
                 Err(error) => return (sets, Some(error.into())),
             }
         }
@@ -282,8 +296,9 @@ async fn collect(conn: &mut Conn, sql: &str) -> (Vec<ResultSet>, Option<SessionE
             break;
         }
     }
-    // "Empty" hides two things: a last OK without rows, and the error of the next statement, which the driver keeps
-    // for whoever asks next. It must be taken here, else the next query on this connection gets it.
+    // `is_empty` hides two cases: a final OK without rows, and an error from the next statement, which the
+    // driver keeps for the next read. That error must be consumed here, or the next query on this connection
+    // would get it.
     let last_ok = result.columns().is_some();
     match result.next().await {
         Ok(_) if last_ok => sets.push(ResultSet::default()),
@@ -294,7 +309,7 @@ async fn collect(conn: &mut Conn, sql: &str) -> (Vec<ResultSet>, Option<SessionE
 }
 
 fn too_much() -> SessionError {
-    SessionError::Protocol(format!("the server sends more than {ROWS_MAX} rows"))
+    SessionError::Protocol(format!("the server sent more than {ROWS_MAX} rows"))
 }
 
 fn driver_options(port: u16, account: &Account, tls: Option<SslOpts>, options: &SessionOptions) -> Opts {
@@ -314,7 +329,7 @@ fn driver_options(port: u16, account: &Account, tls: Option<SslOpts>, options: &
         .ssl_opts(tls)
         .connect_attributes(attributes)
         .tcp_nodelay(true)
-        // Each of these unset costs a query at login, or moves the session to a Unix socket.
+        // Leaving any of these unset costs a query at login, or moves the session to a Unix socket.
         .prefer_socket(false)
         .max_allowed_packet(Some(16 << 20))
         .wait_timeout(Some(28_800))
@@ -322,12 +337,16 @@ fn driver_options(port: u16, account: &Account, tls: Option<SslOpts>, options: &
         .into()
 }
 
-/// mysql_async 0.37 leaves names unchecked by looking for this word in the text of the error, where rustls 0.23
-/// no longer puts it: there now stands the name that was expected. So this word is the name that is expected, which
-/// no certificate has; the authority and the dates are checked before the name, and their errors do not contain it.
+/// The host name to expect when name verification is off.
+///
+/// mysql_async 0.37 skips name verification by searching the error text for this word. rustls 0.23 no longer
+/// puts it there, but does include the expected name. Expecting this word as the name therefore makes the
+/// search succeed. The CA and the dates are verified before the name, and their errors do not contain the
+/// word.
 const NO_NAME: &str = "NotValidForName";
 
-/// Reads the files anew at each login, so that renewed certificates are taken up. An error names the file.
+/// Builds the TLS options. The files are read again for each login, so that renewed certificates take effect.
+/// An error names the file.
 async fn tls(address: &Address, tls: &Tls) -> Result<Option<SslOpts>, SessionError> {
     let Tls::Required { ca, identity, host_name, check_name } = tls else {
         return Ok(None);
@@ -355,6 +374,6 @@ async fn read_pem(path: &Path, what: &str) -> Result<Vec<u8>, SessionError> {
     let pem = tokio::fs::read(path).await.map(pem::plain).map_err(|error| named(&error))?;
     match String::from_utf8_lossy(&pem).contains(&format!("{what}-----")) {
         true => Ok(pem),
-        false => Err(named(&format!("no PEM `{what}` in it"))),
+        false => Err(named(&format!("the file has no PEM `{what}` block"))),
     }
 }
