@@ -1,4 +1,4 @@
-//! What every actor works with: the ports, and the group's voice over them.
+//! The context that all tasks of a node share.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,66 +8,65 @@ use tokio::task::JoinHandle;
 use super::{driver::proxies::Proxies, group::Group, ports::Ports};
 use crate::{core::replicated::State, raft::Leadership};
 
-/// The ports of one node, and its voice in the group.
+/// A node's ports and its interface to the Raft group, with shortcuts for the most common calls.
 #[derive(Clone)]
 pub struct Tools {
-    /// The world.
     pub ports: Ports,
-    /// Proposing.
+    /// Proposes changes to the group.
     pub group: Arc<Group>,
     /// The proxies that are connected to this node.
     pub proxies: Arc<Proxies>,
 }
 
 impl Tools {
-    /// Over these ports.
     pub fn new(ports: Ports) -> Self {
         Self { group: Arc::new(Group::new(ports.clone())), proxies: Arc::default(), ports }
     }
 
-    /// This node's id.
+    /// Returns this node's id.
     pub fn node_id(&self) -> u64 {
         self.ports.log.node_id()
     }
 
-    /// What `look` finds in the state as applied here.
-    pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        self.ports.log.read(look)
+    /// Calls `reader` with the applied state and returns its result.
+    pub fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
+        self.ports.log.read(reader)
     }
 
-    /// Who leads now, as far as this node knows.
+    /// Returns the current leadership, as far as this node knows.
     pub fn leads(&self) -> Leadership {
         self.ports.log.leads()
     }
 
-    /// Whether it was, since [`Tools::suspended_ms`] was that.
+    /// Returns whether the machine was suspended since [`Tools::suspended_ms`] returned `before_ms`.
     pub fn was_suspended_since(&self, before_ms: u64) -> bool {
-        // The two clocks are read one after the other.
+        // Allow some slack, because the two clocks are not read at the same instant.
         self.suspended_ms().abs_diff(before_ms) > 100
     }
 
-    /// For how long the machine has been suspended, plus a constant: its monotonic clock stands still then, CLOCK_BOOTTIME goes
-    /// on. Milliseconds.
+    /// Returns the milliseconds for which the machine has been suspended, plus a constant. This is the
+    /// difference between CLOCK_BOOTTIME and the monotonic clock, which stops during a suspension.
     pub fn suspended_ms(&self) -> u64 {
         self.boottime_ms().saturating_sub(self.now_ms())
     }
 
-    /// Milliseconds of CLOCK_BOOTTIME: what is told from them is as old as it is, though the machine was suspended meanwhile.
+    /// Returns CLOCK_BOOTTIME in milliseconds. Ages computed from it include the time for which the machine
+    /// was suspended.
     pub fn boottime_ms(&self) -> u64 {
         self.ports.host.boottime_ms()
     }
 
-    /// This process' monotonic milliseconds.
+    /// Returns this process's monotonic time in milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.ports.host.now_ms()
     }
 
-    /// Ends after `pause`.
-    pub fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()> {
-        self.ports.host.sleep(pause)
+    /// Returns a future that completes after `duration`.
+    pub fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        self.ports.host.sleep(duration)
     }
 
-    /// What `work` ends with, where that is within `limit` from this call.
+    /// Returns the output of `work`, or `None` if it does not complete within `limit` from this call.
     pub fn within<T>(
         &self,
         limit: Duration,
@@ -76,12 +75,12 @@ impl Tools {
         self.ports.within(limit, work)
     }
 
-    /// What is to be spawned in place of `work`, into a set of tasks for example.
+    /// Wraps `work` so that the caller can spawn it, into a `JoinSet` for example.
     pub fn task(&self, work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
         self.ports.task(work)
     }
 
-    /// Starts a task of this node.
+    /// Spawns a task of this node.
     pub fn start(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         self.ports.start(work)
     }

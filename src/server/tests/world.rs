@@ -1,6 +1,6 @@
-//! Ports of node 1 of three, for tests of what the actors do with them: the state is the real one, a command is applied as soon
-//! as it is proposed, no other node answers, and a step ends when the test is over. What rests on a recovery that the log
-//! does not give to this node is noted.
+//! Fake ports for node 1 of three. The state machine is the real one, commands are applied as soon as they
+//! are proposed, other nodes never respond, and most steps never finish. Steps are recorded together with
+//! whether this node owned their recovery.
 
 use std::{
     collections::BTreeSet,
@@ -41,43 +41,45 @@ use crate::{
     session,
 };
 
-/// This node.
+/// The id of the node under test.
 pub const ME: u64 = 1;
-/// How long a test waits for what must come; time is virtual.
+/// How long a test waits for an expected event, in virtual time.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What the ports share, and what a test looks at.
+/// The state behind the fake ports, which tests control and inspect.
 pub struct World {
     state: Mutex<State>,
     leadership: watch::Sender<Leadership>,
     applied: watch::Sender<u64>,
-    /// Commands of this name wait until they are let go.
+    /// The name of the commands that block until they are released.
     held: Mutex<Option<&'static str>>,
     let_go: Notify,
-    /// Of commands of this name nobody knows whether they are committed.
+    /// The name of the commands whose proposal fails with an unknown outcome.
     lost: Mutex<Option<&'static str>>,
-    /// What another node commits right behind the first command of that name, or at the first read barrier.
+    /// A command that another node commits right after the next command with the given name, or at the next
+    /// read barrier.
     behind: Mutex<Option<(&'static str, Command)>>,
-    /// Whatever began for a recovery, and whether the log gave that to this node then: `drain of 11 in term 1`.
+    /// Each step or driver started for a recovery, such as `drain of 11 in term 1`, and whether this node
+    /// owned the recovery then.
     begun: Mutex<Vec<(String, bool)>>,
-    /// The same of steps that this node ran.
+    /// The names of the steps that this node ran itself.
     ran: Mutex<Vec<String>>,
     news: Notify,
     opens_anew: Mutex<bool>,
-    /// This process paused and nobody noticed it yet: the next step of an operation finds out.
+    /// Whether the process has stalled unnoticed. The next step of an operation detects it.
     paused: AtomicBool,
     woke: Mutex<Option<Instant>>,
     named: AtomicU64,
     began: Instant,
     suspended_ms: AtomicU64,
-    /// What is said by whoever is asked; nothing, for ever, without it.
+    /// The result of every hook. With `None`, hooks never finish.
     pub says: Mutex<Option<Said>>,
     /// The commands that were run as pre-hooks, in order.
     pub hooks_run: Mutex<Vec<String>>,
 }
 
 impl World {
-    /// Node 1 leads in term 1. One healthy cluster of four servers is known.
+    /// Creates ports in which node 1 is the leader in term 1, with one healthy cluster of four servers.
     pub fn new() -> Arc<Self> {
         let voters = (1..=3).map(|n| (n, format!("i{n}"))).collect();
         let mut state = State { voters, ..State::default() };
@@ -107,108 +109,108 @@ impl World {
         Arc::new(world)
     }
 
-    /// As one node has it.
     pub fn ports(self: &Arc<Self>) -> Ports {
         Ports { log: self.clone(), peers: self.clone(), servers: self.clone(), host: self.clone() }
     }
 
-    /// This node is elected again.
+    /// Makes this node the leader in `term`.
     pub fn leads_in(&self, term: u64) {
         self.led_by(ME, term);
     }
 
-    /// That node is elected.
+    /// Makes `node` the leader in `term`.
     pub fn led_by(&self, node: u64, term: u64) {
         self.leadership.send_replace(Leadership { term, leader: Some(node), is_leader: node == ME });
     }
 
-    /// The machine was suspended for so long.
+    /// Simulates a suspension of the machine.
     pub fn was_suspended(&self, for_ms: u64) {
         self.suspended_ms.fetch_add(for_ms, Ordering::Relaxed);
     }
 
-    /// No session is there: each is opened when it is wanted, and that takes a moment.
+    /// Makes every step open a new session, which takes a moment.
     pub fn opens_anew(&self) {
         *lock(&self.opens_anew) = true;
     }
 
-    /// The permit of the next step is from before a pause.
+    /// Simulates a stall that invalidates the next step's permit.
     pub fn pauses(&self) {
         self.paused.store(true, Ordering::Relaxed);
     }
 
-    /// From now on commands of this name wait; they are not applied meanwhile.
+    /// Blocks commands with this name before they are applied.
     pub fn hold(&self, name: &'static str) {
         *lock(&self.held) = Some(name);
     }
 
-    /// From now on nobody knows of commands of this name whether they are committed.
+    /// Makes proposals of commands with this name fail with an unknown outcome.
     pub fn lose(&self, name: &'static str) {
         *lock(&self.lost) = Some(name);
     }
 
-    /// No command waits or is lost any more.
+    /// Ends the effect of `hold` and `lose`.
     pub fn let_go(&self) {
         *lock(&self.held) = None;
         *lock(&self.lost) = None;
         self.let_go.notify_waiters();
     }
 
-    /// Node 2, elected in term 2, commits `change` right behind the next command of that name, before this one's proposer
-    /// hears of it; or before the next `read_barrier` returns.
+    /// Makes node 2 commit `change` in term 2 right after the next command called `name`, before its proposer
+    /// gets the result. With the name `read_barrier`, it commits before the next barrier returns.
     pub fn commit_behind(&self, name: &'static str, change: Change) {
         *lock(&self.behind) = Some((name, command(2, 2, change)));
     }
 
-    /// What the state would say to a change of the leader's, and says.
+    /// Applies a change as the current leader and returns its outcome.
     pub fn commit(&self, change: Change) -> Outcome {
         let Leadership { leader, term, .. } = *self.leadership.borrow();
-        self.apply(&command(leader.expect("somebody leads"), term, change))
+        self.apply(&command(leader.expect("there is a leader"), term, change))
     }
 
-    /// What was begun for recoveries until now: all of it, and what of it the log did not give to this node.
+    /// Returns everything started for recoveries so far, and the part of it for recoveries that this node did
+    /// not own.
     pub fn begun(&self) -> (Vec<String>, Vec<String>) {
         let begun = lock(&self.begun);
-        let foreign = begun.iter().filter(|(_, ours)| !ours);
+        let foreign = begun.iter().filter(|(_, is_owned)| !is_owned);
         (
             begun.iter().map(|(what, _)| what.clone()).collect(),
             foreign.map(|(what, _)| what.clone()).collect(),
         )
     }
 
-    /// Steps that were run here until now.
+    /// Returns the names of the steps that this node ran.
     pub fn ran(&self) -> Vec<String> {
         lock(&self.ran).clone()
     }
 
-    /// Returns once something was begun whose name starts so.
+    /// Waits until a step or driver has started whose description begins with `what`.
     pub async fn sees(&self, what: &str) {
         let seen = async {
             loop {
-                let news = self.news.notified();
+                let notified = self.news.notified();
                 if self.begun().0.iter().any(|begun| begun.starts_with(what)) {
                     return;
                 }
-                news.await;
+                notified.await;
             }
         };
         let in_time = timeout(DEADLINE, seen).await;
         assert!(in_time.is_ok(), "no {what} in {:?}", self.begun().0);
     }
 
-    /// Of the audit trail, what was refused and why.
+    /// Returns the texts of the refusal events in the audit log.
     pub fn refusals(&self) -> Vec<String> {
         let state = lock(&self.state);
         let refused = state.audit.iter().filter(|entry| entry.kind == EventKind::RecoveryRefused);
         refused.map(|entry| entry.text.clone()).collect()
     }
 
-    /// How an operation stands.
+    /// Returns an operation's status.
     pub fn course(&self, id: u64) -> Course {
         lock(&self.state).operations[&id].course.clone()
     }
 
-    /// Returns once it is over, with how it ended.
+    /// Waits until an operation has ended, and returns its status.
     pub async fn ended(&self, id: u64) -> Course {
         let mut applied = self.applied.subscribe();
         let over = applied.wait_for(|_| self.course(id).ended());
@@ -216,12 +218,11 @@ impl World {
         self.course(id)
     }
 
-    /// The recovery that holds the cluster's slot.
+    /// Returns the id of the cluster's active recovery.
     pub fn running(&self) -> Option<u64> {
         lock(&self.state).clusters.values().find_map(|cluster| cluster.slot)
     }
 
-    /// Of the state.
     pub fn recovery(&self, id: u64) -> Recovery {
         lock(&self.state).recoveries[&id].clone()
     }
@@ -236,20 +237,20 @@ impl World {
     }
 
     fn overtaken(&self, at: &'static str) {
-        let behind = lock(&self.behind).take_if(|(of, _)| *of == at);
-        if let Some((_, command)) = behind {
+        let injected = lock(&self.behind).take_if(|(name, _)| *name == at);
+        if let Some((_, command)) = injected {
             self.apply(&command);
         }
     }
 
     fn note(&self, what: &str, recovery: u64, term: u64) {
-        let ours = lock(&self.state).recoveries.get(&recovery).is_some_and(|r| r.driven_by(ME, term));
-        lock(&self.begun).push((format!("{what} of {recovery} in term {term}"), ours));
+        let is_owned = lock(&self.state).recoveries.get(&recovery).is_some_and(|r| r.driven_by(ME, term));
+        lock(&self.begun).push((format!("{what} of {recovery} in term {term}"), is_owned));
         self.news.notify_waiters();
     }
 }
 
-/// A start of the one cluster's.
+/// Returns a command that starts a recovery of the sample cluster.
 pub fn start(kind: Kind) -> StartRecovery {
     let cluster = samples::cluster(Flavor::MySql, 4);
     let evidence = if kind == Kind::Failover { vec![samples::dead(1), samples::dead(2)] } else { vec![] };
@@ -274,8 +275,8 @@ fn command(node: u64, term: u64, change: Change) -> Command {
     Command { at_ms: 1_000, wall_ms: 0, node, term, by: "t".into(), request_id: None, change }
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().expect("no test panics while it holds one")
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("the mutex is not poisoned")
 }
 
 impl Log for World {
@@ -335,7 +336,7 @@ impl Log for World {
     }
 }
 
-/// Nobody answers.
+/// Every request to another node fails.
 impl Peers for World {
     fn report(
         &self,
@@ -387,7 +388,8 @@ fn silence<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
     future::ready(Err("no answer".to_owned())).boxed()
 }
 
-/// Probes see nothing. The receivers stop at once, the fence finds nobody; no other step ends.
+/// Probes return nothing. Stopping a receiver succeeds at once, a fence is refused, and other recovery steps
+/// never finish.
 impl Servers for World {
     fn watch(
         &self,
@@ -410,14 +412,18 @@ impl Servers for World {
 
     fn drop_busy(&self) {}
 
-    /// A driver begins with this.
+    /// Records the start of a driver, which calls this first.
     fn set_nodes(&self, _nodes: Vec<u64>) {
-        self.note("driver", self.running().expect("something is driven"), self.leadership.borrow().term);
+        self.note(
+            "a recovery is running",
+            self.running().expect("something is driven"),
+            self.leadership.borrow().term,
+        );
     }
 
     fn open(&self, _target: &Target, _deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
         match *lock(&self.opens_anew) {
-            // Long ago: every permit covers it.
+            // The session is old enough for every permit to cover it.
             false => future::ready(Ok(Instant::now() - Duration::from_secs(1))).boxed(),
             true => async {
                 sleep(Duration::from_millis(1)).await;
@@ -505,7 +511,7 @@ impl Host for World {
     fn ask(&self, program: &str, _question: Next) -> BoxFuture<'static, Said> {
         lock(&self.hooks_run).push(program.to_owned());
         match lock(&self.says).clone() {
-            Some(said) => Box::pin(std::future::ready(said)),
+            Some(result) => Box::pin(std::future::ready(result)),
             None => Box::pin(std::future::pending()),
         }
     }
