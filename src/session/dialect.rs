@@ -1,4 +1,4 @@
-//! What each flavour and version calls things: statements and column lists as data.
+//! The SQL statements and variable names of each server flavor and version.
 
 use super::rows::{ResultSet, switch};
 use crate::model::{
@@ -6,8 +6,8 @@ use crate::model::{
     server::{AllianceKind, Flavor, Version},
 };
 
-/// Which of the two generations of semi-sync names a server knows (MySQL 8.0.26 brought the new ones; a server has
-/// the names of the plug-in that was installed, never both. MySQL 8.4 manual, 19.4.10.2).
+/// Which generation of semi-sync variable names a server uses. MySQL 8.0.26 introduced the new names. A
+/// server has those of the installed plug-in, never both (MySQL 8.4 manual, 19.4.10.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SemiSyncNames {
     /// `source`, `replica`.
@@ -33,7 +33,7 @@ impl SemiSyncNames {
         }
     }
 
-    /// Name of the switch that makes a source wait even with no replica connected.
+    /// Returns the variable that makes a source wait even if no replica is connected.
     pub(crate) fn wait_no_replica(self) -> &'static str {
         match self {
             Self::New => "rpl_semi_sync_source_wait_no_replica",
@@ -41,7 +41,7 @@ impl SemiSyncNames {
         }
     }
 
-    /// Name of the number of acknowledgements (MySQL; MariaDB has none and waits for one).
+    /// Returns the variable for the number of acknowledgements. MariaDB has none, and always waits for one.
     pub(crate) fn wait_for(self) -> &'static str {
         match self {
             Self::New => "rpl_semi_sync_source_wait_for_replica_count",
@@ -50,22 +50,23 @@ impl SemiSyncNames {
     }
 }
 
-/// What a particular server can be asked, found out once a session.
+/// The capabilities of one server, which determine the statements that a probe sends.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Profile {
     pub(crate) flavor: Flavor,
     pub(crate) version: Version,
-    /// Names of the semi-sync source side, where it is loaded.
+    /// The names of the semi-sync source side, if it is loaded.
     pub(crate) semi_source: Option<SemiSyncNames>,
-    /// Names of the semi-sync replica side, where it is loaded.
+    /// The names of the semi-sync replica side, if it is loaded.
     pub(crate) semi_replica: Option<SemiSyncNames>,
     /// Whether `@@server_uid` exists (MariaDB).
     server_uid: bool,
-    /// Whether `performance_schema` is on: without it its process list is empty.
+    /// Whether `performance_schema` is on. Otherwise its process list table is empty.
     pub(crate) performance_schema: bool,
-    /// Which software of that kind is switched on, if any.
+    /// Whether Group Replication or Galera is enabled.
     pub(crate) alliance: Option<AllianceKind>,
-    /// Whether this session itself was found to be free of `PROCESS` (see [`super::grants`]).
+    /// The parts that are skipped because they failed earlier, usually for lack of a privilege (see
+    /// [`super::grants`]).
     pub(crate) without: Vec<Part>,
 }
 
@@ -80,26 +81,26 @@ pub(crate) enum Part {
     Channels,
     /// Heartbeats (MySQL; MariaDB shows them among the channels).
     Heartbeats,
-    /// Replicas that registered here.
+    /// Replicas that are registered with this server.
     Replicas,
-    /// Whether the whole process list may be seen: PROCESS is what `innodb_trx` demands; the process list itself
-    /// says nothing and shows less.
+    /// A test for the `PROCESS` privilege. `innodb_trx` fails without it, whereas the process list silently
+    /// shows fewer rows.
     MayProcess,
     /// Dump threads.
     DumpThreads,
     /// Durability settings.
     Durability,
-    /// What the binlog leaves out.
+    /// Binlog filters.
     BinlogFilters,
-    /// What stood before the oldest binlog (MariaDB).
+    /// The GTID position at the start of the oldest binlog (MariaDB).
     Purged,
-    /// Scheduled events that run.
+    /// Scheduled events.
     Events,
-    /// Marks in the schema `quorate`.
+    /// Ownership markers in the schema `quorate`.
     Claims,
     /// Group Replication or Galera.
     Alliance,
-    /// Executor sessions of nodes, by their connection attributes (MySQL).
+    /// The executor sessions of Quorate nodes, identified by their connection attributes (MySQL).
     Keepers,
     /// Sessions that are committing.
     Commits,
@@ -107,12 +108,13 @@ pub(crate) enum Part {
     Transactions,
 }
 
-/// Asks which optional variables a server has. `SHOW` gives no error for those it does not.
+/// The query that finds a server's optional variables. `SHOW` does not fail on variables that the server
+/// lacks.
 pub(crate) const ASK_PROFILE: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('rpl_semi_sync_source_enabled',\
     'rpl_semi_sync_master_enabled','rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled','server_uid',\
     'performance_schema','group_replication_group_name','wsrep_on')";
 
-/// Variables whose value goes into the facts, by flavour: `@@name AS name`.
+/// The variables that a probe selects, per flavor, as `@@name AS name`.
 const MYSQL_VARIABLES: &[&str] = &[
     "server_uuid",
     "server_id",
@@ -147,16 +149,16 @@ const MARIADB_VARIABLES: &[&str] = &[
 ];
 
 impl Profile {
-    /// Reads the answer to [`ASK_PROFILE`].
-    pub(crate) fn new(flavor: Flavor, version: Version, answer: &ResultSet) -> Self {
-        let has = |name: &str| answer.rows().any(|row| row.get("variable_name") == Some(name));
+    /// Builds the profile from the result of [`ASK_PROFILE`].
+    pub(crate) fn new(flavor: Flavor, version: Version, result: &ResultSet) -> Self {
+        let has = |name: &str| result.rows().any(|row| row.get("variable_name") == Some(name));
         let names = |new: &str, old: &str| match (has(new), has(old)) {
             (true, _) => Some(SemiSyncNames::New),
             (_, true) => Some(SemiSyncNames::Old),
             _ => None,
         };
         let value = |name: &str| {
-            let row = answer.rows().find(|row| row.get("variable_name") == Some(name))?;
+            let row = result.rows().find(|row| row.get("variable_name") == Some(name))?;
             switch(row.get("value")?)
         };
         Self {
@@ -174,7 +176,7 @@ impl Profile {
         }
     }
 
-    /// The statements of one reading, in order.
+    /// Returns the statements of one probe, in order.
     pub(crate) fn statements(&self, inventory: bool) -> Vec<(Part, String)> {
         let mut all = vec![
             (Part::Variables, self.variables()),
@@ -199,7 +201,8 @@ impl Profile {
             }
             all.extend(self.alliance.map(|kind| (Part::Alliance, alliance(kind).to_owned())));
         }
-        // A MariaDB server is known by them, where its machine's network card changed.
+        // On MariaDB, the ownership markers identify a server whose `server_uid` changed with its network
+        // card.
         if inventory || self.flavor == Flavor::MariaDb {
             all.push((Part::Claims, claims(inventory)));
         }
@@ -207,7 +210,8 @@ impl Profile {
         all
     }
 
-    /// The same for a step of the executor, `brief` or not.
+    /// Returns the probe statements that follow an executor step. `brief` keeps only the variables, channels
+    /// and heartbeats.
     pub(crate) fn behind_a_step(&self, brief: bool) -> Vec<(Part, String)> {
         let mut all = self.statements(false);
         all.retain(|(part, _)| !brief || matches!(part, Part::Variables | Part::Channels | Part::Heartbeats));
@@ -223,7 +227,7 @@ impl Profile {
             names.push("server_uid");
         }
         let mut columns: Vec<String> = names.iter().map(|name| format!("@@{name} AS {name}")).collect();
-        // MySQL 8.0.26 renamed it; 9.x still answers to the old name, but may cease to.
+        // MySQL 8.0.26 renamed this variable. 9.x still accepts the old name, but later versions may not.
         let new = self.flavor == Flavor::MySql && self.version.at_least((8, 0, 26));
         let updates = if new { "log_replica_updates" } else { "log_slave_updates" };
         columns.push(format!("@@{updates} AS log_replica_updates"));
@@ -249,8 +253,8 @@ impl Profile {
         };
         let mut names = vec!["Uptime".to_owned(), "Threads_connected".to_owned()];
         if let Some(semi) = self.semi_source {
-            for of in ["status", "clients", "wait_sessions"] {
-                names.push(format!("{}_{of}", semi.source()));
+            for suffix in ["status", "clients", "wait_sessions"] {
+                names.push(format!("{}_{suffix}", semi.source()));
             }
         }
         if let Some(semi) = self.semi_replica {
@@ -264,7 +268,7 @@ impl Profile {
 
     pub(crate) fn channels(&self) -> &'static str {
         match self.flavor {
-            // Renamed in 8.0.22 (MySQL 8.0 manual, 15.7.7.35); gone under the old name in 8.4.
+            // Renamed in 8.0.22 (MySQL 8.0 manual, 15.7.7.35). The old name was removed in 8.4.
             Flavor::MySql if self.version.at_least((8, 0, 22)) => "SHOW REPLICA STATUS",
             Flavor::MySql => "SHOW SLAVE STATUS",
             Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
@@ -273,7 +277,7 @@ impl Profile {
 
     pub(crate) fn binlog_status(&self) -> &'static str {
         match self.flavor {
-            // Renamed in 8.2.0; gone under the old name in 8.4 (MySQL 8.4 manual, 15.7.7.1).
+            // Renamed in 8.2.0. The old name was removed in 8.4 (MySQL 8.4 manual, 15.7.7.1).
             Flavor::MySql if self.version.at_least((8, 2, 0)) => "SHOW BINARY LOG STATUS",
             _ => "SHOW MASTER STATUS",
         }
@@ -286,7 +290,7 @@ impl Profile {
         }
     }
 
-    /// The process list that is complete on this server.
+    /// Returns the process list table to use on this server.
     pub(crate) fn process_list(&self) -> &'static str {
         // The table came with 8.0.22 (MySQL 8.0 manual, 29.12.21.7) and is empty while performance_schema is off.
         let has =
@@ -305,13 +309,15 @@ impl Profile {
     }
 }
 
-/// The age is taken on the server: its clock and ours need not agree.
+/// The query for heartbeats. The server computes their age, because its clock may differ from this node's.
 const MYSQL_HEARTBEATS: &str = "SELECT s.CHANNEL_NAME AS channel_name, s.COUNT_RECEIVED_HEARTBEATS AS heartbeats, \
     TIMESTAMPDIFF(MICROSECOND, s.LAST_HEARTBEAT_TIMESTAMP, NOW(6)) AS age_us, c.HEARTBEAT_INTERVAL AS period_s \
     FROM performance_schema.replication_connection_status s \
     JOIN performance_schema.replication_connection_configuration c ON c.CHANNEL_NAME = s.CHANNEL_NAME";
 
-/// No error where there is no such schema; where the account may not see it, nothing. Comments cost more than names.
+/// Returns the query for ownership markers. It returns no rows, and no error, if the schema is missing or
+/// hidden from the account. Table comments are more expensive to read than names, so only an inventory reads
+/// them.
 fn claims(inventory: bool) -> String {
     let comment = if inventory { "TABLE_COMMENT" } else { "''" };
     format!(
@@ -321,7 +327,8 @@ fn claims(inventory: bool) -> String {
     )
 }
 
-/// One row a member of Group Replication, one a value of Galera.
+/// Returns the query for the replication group: one row per member for Group Replication, one row per status
+/// variable for Galera.
 fn alliance(kind: AllianceKind) -> &'static str {
     match kind {
         AllianceKind::GroupReplication => {
@@ -336,13 +343,14 @@ fn alliance(kind: AllianceKind) -> &'static str {
     }
 }
 
-/// Only members of a cluster have them: a group that leaves no marks (the first release) is told by its sessions.
+/// The query for the hosts that have executor sessions. Only managed servers have such sessions, so they
+/// reveal a group that creates no ownership markers (the first release).
 const KEEPERS: &str = "SELECT DISTINCT t.PROCESSLIST_HOST AS host FROM performance_schema.session_connect_attrs a \
     JOIN performance_schema.threads t ON t.PROCESSLIST_ID = a.PROCESSLIST_ID \
     WHERE a.ATTR_NAME='quorate_purpose' AND a.ATTR_VALUE='executor'";
 
-/// Those of the oldest binlog. Its `Gtid_list` is the second, or the third where binlogs are encrypted. The first `Gtid`
-/// follows the checkpoint.
+/// The query for the first events of the oldest binlog. `Gtid_list` is the second event, or the third if
+/// binlogs are encrypted. The first `Gtid` follows the checkpoint.
 const FIRST_EVENTS: &str = "SHOW BINLOG EVENTS LIMIT 4";
 
 const MAY_PROCESS: &str = "SELECT COUNT(*) AS transactions FROM information_schema.INNODB_TRX";

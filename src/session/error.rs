@@ -1,5 +1,5 @@
-//! What can go wrong between this node and one server, told apart as far as the verdicts need it: *refused*, *silent*,
-//! *closed* and *overloaded* are different things (P12).
+//! Errors between this node and one server. Verdicts depend on the difference between a refused connection, a
+//! timeout, a closed connection and an overloaded server (P12).
 
 use std::{io, time::Duration};
 
@@ -7,104 +7,87 @@ use mysql_async::{DriverError, Error, IoError, ServerError};
 
 use crate::model::words::{redact_passwords, tame};
 
-/// Longest text of a server's error that is kept; their own are below 512 characters.
+/// The longest server error message that is kept. Genuine messages have fewer than 512 characters.
 const MESSAGE_MAX: usize = 512;
-/// Longest name of a plug-in, and SQLSTATE.
+/// The longest plug-in name and SQLSTATE that are kept.
 const NAME_MAX: usize = 64;
 const STATE_MAX: usize = 5;
 
-/// Why there is no session, or no answer. After every variant but [`SessionError::Server`] the session is gone.
+/// The reason why a connection or a query failed. Only [`SessionError::Server`] leaves the session usable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// Nobody listens on that port (ECONNREFUSED).
-    #[error("connection refused: nothing listens there")]
+    /// Nothing is listening on the port (ECONNREFUSED).
+    #[error("connection refused: nothing is listening on that port")]
     Refused,
-    /// No way there: the name does not resolve, or the network says so.
+    /// The host name does not resolve, or the network reports the host as unreachable.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// A bounded wait ended without a word. What was asked may still happen on the server.
+    /// A timeout expired. A statement that was sent may still take effect on the server.
     #[error("no {awaited} within {} ms", after.as_millis())]
     Silent {
-        /// `connection`, `greeting`, `login` or `answer`.
+        /// What did not arrive: `connection`, `greeting`, `login`, `answer` or `binlog`.
         awaited: &'static str,
-        /// How long it was awaited.
+        /// The time waited.
         after: Duration,
     },
-    /// The server, or something on the way, ended the connection.
+    /// The server, or something in between, closed the connection.
     #[error("connection closed: {0}")]
     Closed(String),
-    /// Something answers there, but it does not speak the MySQL protocol.
+    /// The service on that port does not speak the MySQL protocol.
     #[error("not a MySQL or MariaDB port: {0}")]
     NotMySql(String),
-    /// The server does not let this account in.
+    /// The server refused the login.
     #[error("access denied ({code}): {message}")]
-    AccessDenied {
-        /// Server error number.
-        code: u16,
-        /// The server's words.
-        message: String,
-    },
-    /// The server lives and has no connection left for us.
+    AccessDenied { code: u16, message: String },
+    /// The server is alive but has reached a connection limit.
     #[error("too many connections ({code}): {message}")]
-    TooManyConnections {
-        /// Server error number.
-        code: u16,
-        /// The server's words.
-        message: String,
-    },
-    /// The server says that it is going down.
+    TooManyConnections { code: u16, message: String },
+    /// The server reports that it is shutting down.
     #[error("the server is shutting down ({code}): {message}")]
-    ShuttingDown {
-        /// Server error number.
-        code: u16,
-        /// The server's words.
-        message: String,
-    },
+    ShuttingDown { code: u16, message: String },
     /// `offline_mode` is on and this account lacks CONNECTION_ADMIN.
     #[error("the server is in offline mode: {message}")]
-    OfflineMode {
-        /// The server's words.
-        message: String,
-    },
-    /// TLS could not be agreed on.
+    OfflineMode { message: String },
+    /// The TLS handshake or configuration failed.
     #[error("TLS: {0}")]
     Tls(String),
-    /// The server answered with an error to a statement; the session is as good as before.
+    /// A statement failed on the server. The session remains usable.
     #[error("error {code} ({state}): {message}")]
     Server {
-        /// Server error number.
         code: u16,
         /// SQLSTATE.
         state: String,
-        /// The server's words.
         message: String,
     },
-    /// An answer that makes no sense to this client.
-    #[error("unexpected answer: {0}")]
+    /// The server's response could not be understood.
+    #[error("unexpected response: {0}")]
     Protocol(String),
 }
 
 impl SessionError {
-    /// What a person may do about it, where the words alone do not say.
+    /// Returns advice for the operator, if the message alone does not suggest a fix.
     pub fn remedy(&self) -> Option<&'static str> {
         Some(match self {
             Self::Refused => "start the server, or correct the address",
-            Self::Unreachable(_) => "correct the name, or mend the way there from this node",
-            Self::Silent { .. } => {
-                "look whether the server is stopped, or a firewall drops what this node sends"
+            Self::Unreachable(_) => {
+                "correct the host name, or fix the network between this node and the server"
             }
-            Self::NotMySql(_) => "name the port on which the server takes clients",
+            Self::Silent { .. } => {
+                "check whether the server is frozen, or whether a firewall drops this node's packets"
+            }
+            Self::NotMySql(_) => "use the port on which the server accepts clients",
             Self::AccessDenied { .. } => {
-                "correct `[servers]` in this node's configuration (user, password), or the account on the server"
+                "correct the user or password in `[servers]` of this node's configuration, or the \
+                 account on the server"
             }
             Self::TooManyConnections { .. } => "free connections or raise max_connections, then try again",
-            Self::ShuttingDown { .. } => "try again when it is up",
-            Self::OfflineMode { .. } => "give the account CONNECTION_ADMIN, or switch offline_mode off",
+            Self::ShuttingDown { .. } => "try again when the server has restarted",
+            Self::OfflineMode { .. } => "grant the account CONNECTION_ADMIN, or turn offline_mode off",
             Self::Closed(_) | Self::Tls(_) | Self::Server { .. } | Self::Protocol(_) => return None,
         })
     }
 
-    /// The error number, where a server sent one.
+    /// Returns the server's error number, if it sent one.
     pub fn code(&self) -> Option<u16> {
         match self {
             Self::AccessDenied { code, .. }
@@ -116,17 +99,17 @@ impl SessionError {
         }
     }
 
-    /// Whether the session survived it.
+    /// Returns whether the session is still usable after this error.
     pub fn keeps_session(&self) -> bool {
         matches!(self, Self::Server { .. })
     }
 
-    /// Whether it is known that nothing of the statement was or will be carried out.
+    /// Returns whether it is certain that the statement did not and will not take effect.
     pub fn nothing_happened(&self) -> bool {
         !matches!(self, Self::Silent { awaited: "answer", .. } | Self::Closed(_) | Self::Protocol(_))
     }
 
-    /// Sorts a server's error by its number (MySQL 9.x and MariaDB 10.11 server error references).
+    /// Classifies a server error by its number (MySQL 9.x and MariaDB 10.11 server error references).
     pub(super) fn from_server(code: u16, state: &str, message: &str) -> Self {
         let message = tame(&redact_passwords(message.trim()), MESSAGE_MAX);
         match code {
@@ -169,18 +152,18 @@ impl From<Error> for SessionError {
             Error::Io(IoError::Tls(error)) => Self::Tls(format!("{error}")),
             Error::Driver(DriverError::ConnectionClosed) => Self::Closed("end of stream".to_owned()),
             Error::Driver(DriverError::NoClientSslFlagFromServer) => {
-                Self::Tls("the server offers no TLS, and this node's file demands it".to_owned())
+                Self::Tls("the server offers no TLS, but this node's configuration requires it".to_owned())
             }
             Error::Driver(DriverError::UnknownAuthPlugin { name }) => Self::AccessDenied {
                 code: 2059,
                 message: format!(
-                    "the account uses the authentication plug-in `{}`, which this client does not speak",
+                    "the account uses the authentication plug-in `{}`, which Quorate does not support",
                     tame(&name, NAME_MAX)
                 ),
             },
-            // A payload may hold what a server echoed; its length is enough.
+            // The payload may contain a secret that the server echoed, so only its length is reported.
             Error::Driver(DriverError::UnexpectedPacket { payload }) => {
-                Self::Protocol(format!("a packet of {} bytes that fits nothing", payload.len()))
+                Self::Protocol(format!("an unrecognized packet of {} bytes", payload.len()))
             }
             Error::Driver(error) => Self::Protocol(tame(&error.to_string(), MESSAGE_MAX)),
             Error::Other(error) => Self::Protocol(tame(&error.to_string(), MESSAGE_MAX)),

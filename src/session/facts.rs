@@ -1,4 +1,4 @@
-//! Reading a server's facts: which statements in one round trip, and what their answers say.
+//! Reads a server's facts in one round trip.
 
 mod alliance;
 mod binlog_server;
@@ -22,12 +22,11 @@ use crate::model::{commits::CommitQueue, facts::ServerFacts};
 #[doc(hidden)]
 pub use self::recorded::parse_recorded;
 
-/// One finished reading.
+/// The result of reading a server's facts once.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reading {
-    /// What was read.
     pub facts: ServerFacts,
-    /// Parts that could not be read for want of a privilege; their fields are `None`.
+    /// The parts that could not be read because a privilege is missing. Their fields in `facts` are `None`.
     pub lacking: Vec<MissingGrant>,
     /// The sessions that were committing, if the reading sampled them.
     pub commits: Option<CommitQueue>,
@@ -50,13 +49,13 @@ pub enum ReadError {
     /// The session failed, or the server refused a statement.
     #[error(transparent)]
     Session(#[from] SessionError),
-    /// A part without which there are no facts may not be read.
+    /// The account lacks the privilege for an essential part.
     #[error(transparent)]
     Grant(#[from] MissingGrant),
 }
 
-/// Knows what a server can be asked; kept across sessions of the same server, so that a fresh session needs one
-/// round trip after its login.
+/// Reads the facts of one server. It caches the server's [`Profile`] across sessions, so that a new session
+/// needs only one round trip after its login.
 #[derive(Debug, Clone, Default)]
 pub struct FactsReader {
     profile: Option<Profile>,
@@ -64,70 +63,73 @@ pub struct FactsReader {
     user: String,
 }
 
-/// Unknown system variable, unknown table: the profile no longer fits.
+/// Returns whether the error (an unknown system variable or table) shows that the cached profile is outdated.
 fn profile_is_stale(error: &SessionError) -> bool {
     matches!(error.code(), Some(1193 | 1146 | 1109))
 }
 
 impl FactsReader {
-    /// A reader for sessions of `user` (named in what it says about grants).
+    /// Creates a reader for sessions of `user`, whose name appears in suggested `GRANT` statements.
     pub fn new(user: impl Into<String>) -> Self {
         Self { user: user.into(), ..Self::default() }
     }
 
-    /// What this server can be asked, when it was found out.
+    /// Returns the server's profile, if it has been read.
     pub(crate) fn profile(&self) -> Option<&Profile> {
         self.profile.as_ref()
     }
 
-    /// Finds out what the server can be asked, if that is not known for its version.
+    /// Reads the server's profile, unless one is cached for its version.
     pub(crate) async fn prepare(
         &mut self,
         session: &mut Session,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<(), SessionError> {
-        let known = |p: &Profile| p.flavor == session.flavor() && &p.version == session.version();
+        let is_current = |p: &Profile| p.flavor == session.flavor() && &p.version == session.version();
         if session.version().is_binlog_server() {
             self.profile =
                 Some(Profile::new(session.flavor(), session.version().clone(), &ResultSet::default()));
-        } else if !self.profile.as_ref().is_some_and(known) {
-            let sets = session.run(ASK_PROFILE, within).await?;
-            let nothing = || SessionError::Protocol("the server gave no answer".to_owned());
-            let answer = sets.into_iter().next().ok_or_else(nothing)?;
-            self.profile = Some(Profile::new(session.flavor(), session.version().clone(), &answer));
+        } else if !self.profile.as_ref().is_some_and(is_current) {
+            let sets = session.run(ASK_PROFILE, timeout).await?;
+            let no_result = || SessionError::Protocol("the server returned no result".to_owned());
+            let result = sets.into_iter().next().ok_or_else(no_result)?;
+            self.profile = Some(Profile::new(session.flavor(), session.version().clone(), &result));
             self.lacking.clear();
         }
         Ok(())
     }
 
-    /// Forgets what was found out: at the next reading everything is asked again.
+    /// Discards the cached profile, so that the next reading fetches it again.
     pub fn forget(&mut self) {
         self.profile = None;
     }
 
-    /// The statements of a light reading, to be put behind others in one round trip; empty before [`Self::prepare`].
+    /// Returns the statements of a light reading, to append to other statements in one round trip. Empty
+    /// before [`Self::prepare`].
     pub(crate) fn sql(&self, brief: bool) -> String {
         let Some(profile) = &self.profile else { return String::new() };
         join(&profile.behind_a_step(brief))
     }
 
-    /// Reads the answers to [`Self::sql`].
+    /// Parses the results of [`Self::sql`].
     pub(crate) fn parse(&self, sets: &[ResultSet], brief: bool) -> Result<ServerFacts, SessionError> {
         let Some(profile) = &self.profile else {
-            return Err(SessionError::Protocol("facts without a profile".to_owned()));
+            return Err(SessionError::Protocol(
+                "the server's capabilities have not been read yet".to_owned(),
+            ));
         };
         parse::facts(profile, &profile.behind_a_step(brief), sets)
     }
 
-    /// Reads the facts, with `inventory` the replicas, dump threads and durability too. One round trip where the
-    /// server is known; a part that may not be read is left out and named.
+    /// Reads the facts, including a full inventory if requested. This takes one round trip if the profile is
+    /// cached. Parts that the account may not read are skipped and listed in the result.
     pub async fn read(
         &mut self,
         session: &mut Session,
         inventory: bool,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Reading, ReadError> {
-        self.read_scope(session, Scope { inventory, ..Scope::default() }, within).await
+        self.read_scope(session, Scope { inventory, ..Scope::default() }, timeout).await
     }
 
     /// Reads the facts and the optional parts in `scope`.
@@ -135,36 +137,38 @@ impl FactsReader {
         &mut self,
         session: &mut Session,
         scope: Scope,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Reading, ReadError> {
         if session.version().is_binlog_server() {
-            let facts = binlog_server::read(session, within).await?;
+            let facts = binlog_server::read(session, timeout).await?;
             return Ok(Reading { facts, lacking: Vec::new(), commits: None });
         }
-        let deadline = Instant::now() + within;
-        let left = || deadline.saturating_duration_since(Instant::now());
+        let deadline = Instant::now() + timeout;
+        let remaining = || deadline.saturating_duration_since(Instant::now());
         let mut renewed = false;
         if scope.inventory {
-            // A plug-in may have been loaded since, a privilege granted.
+            // A plug-in may have been loaded or a privilege granted since the last inventory.
             self.forget();
         }
         loop {
-            self.prepare(session, left()).await?;
+            self.prepare(session, remaining()).await?;
             let Some(profile) = &mut self.profile else { continue };
             let mut statements = profile.statements(scope.inventory);
             if scope.commits {
                 statements.extend(commits::statements(profile, scope.transaction_sizes));
             }
-            let answer = session.run_all(&join(&statements), left()).await?;
-            let Some(error) = answer.error else {
-                let facts = parse::facts(profile, &statements, &answer.sets)?;
-                let commits = commits::read(&parse::Answers::new(profile.flavor, &statements, &answer.sets));
+            let response = session.run_all(&join(&statements), remaining()).await?;
+            let Some(error) = response.error else {
+                let facts = parse::facts(profile, &statements, &response.sets)?;
+                let commits =
+                    commits::read(&parse::Answers::new(profile.flavor, &statements, &response.sets));
                 return Ok(Reading { facts, lacking: self.lacking.clone(), commits });
             };
-            let Some((part, sql)) = statements.get(answer.sets.len()) else { return Err(error.into()) };
+            let Some((part, sql)) = statements.get(response.sets.len()) else { return Err(error.into()) };
             if matches!(part, Part::Purged | Part::Events) {
-                // Somebody may have deleted the file by hand: the server is none the worse for it. MariaDB lists no
-                // events if its event tables are outdated.
+                // These failures do not mean that the server is unhealthy. An operator may have deleted the
+                // oldest binlog file manually, and MariaDB cannot list events if its event tables are
+                // outdated.
                 profile.without.push(*part);
             } else if matches!(part, Part::Commits | Part::Transactions) {
                 // The facts do not depend on these, and the inventory reports a missing PROCESS privilege.

@@ -1,29 +1,30 @@
-//! Which grant a refused statement lacked, in words that can be pasted.
+//! Works out which grant a refused statement needs, as a `GRANT` statement that an operator can paste.
 
 use super::{SessionError, dialect::Part};
 use crate::model::server::Flavor;
 
-/// A statement that the server refused for want of a privilege, and the grant that allows it.
+/// A statement that the server refused for lack of a privilege, and the grant that would allow it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no privilege for `{statement}`: give the account `{grant}` (server: {message})")]
+#[error("missing privilege for `{statement}`: run `{grant}` (server: {message})")]
 pub struct MissingGrant {
-    /// What was asked, cut to its beginning.
+    /// The beginning of the refused statement.
     pub statement: String,
-    /// The `GRANT` that allows it on this flavour.
+    /// The `GRANT` statement that allows it on this flavor.
     pub grant: String,
-    /// The server's words.
+    /// The server's error message.
     pub message: String,
 }
 
-/// Whether an error is the want of a privilege: 1142 on a table, 1143 on a column, 1227 server-wide, 1370 routine.
+/// Returns whether the error reports a missing privilege: on a table (1142), a column (1143), the server
+/// (1227) or a routine (1370).
 pub(crate) fn lacks_privilege(error: &SessionError) -> bool {
     matches!(error.code(), Some(1142 | 1143 | 1227 | 1370)) && error.keeps_session()
 }
 
 impl MissingGrant {
     pub(super) fn of(flavor: Flavor, part: Part, statement: &str, error: &SessionError, user: &str) -> Self {
-        // MySQL 9.7 and MariaDB 10.11, tried with an account without SUPER; MariaDB split these out of
-        // REPLICATION CLIENT / SUPER in 10.5 (MariaDB manual, GRANT, Global Privileges).
+        // Tested on MySQL 9.7 and MariaDB 10.11 with an account without SUPER. MariaDB 10.5 split these
+        // privileges out of REPLICATION CLIENT and SUPER (MariaDB manual, GRANT, Global Privileges).
         let (privilege, object) = match (flavor, part) {
             (Flavor::MySql, Part::Channels | Part::BinlogFilters) => ("REPLICATION CLIENT", "*.*"),
             (Flavor::MySql, Part::Replicas) => ("REPLICATION SLAVE", "*.*"),

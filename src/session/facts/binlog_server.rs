@@ -1,4 +1,5 @@
-//! The facts of a binlog server. It takes one statement at a time, knows few, and fills most columns with constants (MaxScale 21.06).
+//! Reads the facts of a binlog server. It accepts one statement at a time, supports only a few, and fills
+//! most columns with constants (MaxScale 21.06).
 
 use std::time::Duration;
 
@@ -14,27 +15,27 @@ use crate::{
     session::{ResultSet, Session, SessionError, dialect::Part},
 };
 
-/// Asks it.
-pub(super) async fn read(session: &mut Session, within: Duration) -> Result<ServerFacts, SessionError> {
-    let until = Instant::now() + within;
+pub(super) async fn read(session: &mut Session, timeout: Duration) -> Result<ServerFacts, SessionError> {
+    let deadline = Instant::now() + timeout;
     let mut sets = Vec::new();
     for sql in ["SELECT @@server_id", "SHOW ALL SLAVES STATUS"] {
-        let left = until.saturating_duration_since(Instant::now());
-        sets.push(session.run(sql, left).await?.into_iter().next().unwrap_or_default());
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        sets.push(session.run(sql, remaining).await?.into_iter().next().unwrap_or_default());
     }
     facts(session.version().clone(), &sets)
 }
 
-/// `sets`: its number, and its channel.
+/// Builds the facts from two result sets: the server id and the channel status.
 fn facts(version: Version, sets: &[ResultSet]) -> Result<ServerFacts, SessionError> {
     let parts = [Part::Variables, Part::Channels].map(|part| (part, String::new()));
-    let answers = Answers::new(Flavor::MariaDb, &parts, sets);
-    let server_id = answers.of(Part::Variables).and_then(|set| set.first()?.only()?.parse().ok());
-    let server_id = server_id.ok_or_else(|| SessionError::Protocol("the server gave no server_id".into()))?;
-    let status = answers.of(Part::Channels).and_then(ResultSet::first);
+    let results = Answers::new(Flavor::MariaDb, &parts, sets);
+    let server_id = results.of(Part::Variables).and_then(|set| set.first()?.only()?.parse().ok());
+    let server_id =
+        server_id.ok_or_else(|| SessionError::Protocol("the server returned no server_id".into()))?;
+    let status = results.of(Part::Channels).and_then(ResultSet::first);
     let error = status.and_then(|row| channels::error(&row, "last_errno", "last_error"));
     let channels: Vec<Channel> =
-        channels::read(&answers)?.into_iter().map(|told| channel(told, error.clone())).collect();
+        channels::read(&results)?.into_iter().map(|reported| channel(reported, error.clone())).collect();
     Ok(ServerFacts {
         identity: Identity { flavor: Flavor::MariaDb, server_uuid: None, server_id, server_uid: None },
         version,
@@ -64,18 +65,19 @@ fn facts(version: Version, sets: &[ResultSet]) -> Result<ServerFacts, SessionErr
     })
 }
 
-/// Without what it makes up: heartbeats that never grow would testify to a dead source. The number that it gives for its source is
-/// that of whoever wrote the last event. What it has received it serves: it has no applier that could stand.
-fn channel(told: Channel, error: Option<(u32, String)>) -> Channel {
+/// Removes the values that a binlog server invents. Its heartbeat count never grows, which would look like
+/// evidence of a dead source. Its source server id is really the origin of the last event. It serves whatever
+/// it has received, so there is no applier that could be stopped.
+fn channel(reported: Channel, error: Option<(u32, String)>) -> Channel {
     Channel {
         source_server_id: None,
-        receiver_error: error.filter(|_| told.receiver != Receiver::Running),
+        receiver_error: error.filter(|_| reported.receiver != Receiver::Running),
         applier_running: true,
-        executed_position: told.read_position.clone(),
+        executed_position: reported.read_position.clone(),
         lag_s: None,
         heartbeat_period_ms: None,
         heartbeats: None,
-        ..told
+        ..reported
     }
 }
 
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn its_constants_are_no_facts_and_its_error_is_the_receivers() {
+    fn invented_values_are_dropped_and_the_error_belongs_to_the_receiver() {
         let status = one_row(&[
             ("Master_Host", "db1"),
             ("Master_Port", "3306"),

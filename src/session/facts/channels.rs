@@ -1,4 +1,4 @@
-//! `SHOW REPLICA STATUS` and its kin -> channels.
+//! Parses the replication channels from `SHOW REPLICA STATUS` and its equivalents.
 
 use super::parse::{Answers, uuid};
 use crate::{
@@ -24,46 +24,48 @@ const FILTERS: &[&str] = &[
     "replicate_ignore_domain_ids",
 ];
 
-/// Longest channel name (MySQL 8.4 manual, 19.2.2.4; MariaDB: 64).
+/// The longest channel name (MySQL 8.4 manual, 19.2.2.4; MariaDB: 64).
 const NAME_MAX: usize = 64;
-/// Longest text of a receiver's or applier's error that is kept: theirs are cut at 1024 bytes.
+/// The longest receiver or applier error that is kept. Servers truncate theirs at 1024 bytes.
 const ERROR_MAX: usize = 1_024;
-/// Longest name of a binlog file.
+/// The longest binlog file name.
 const FILE_MAX: usize = 512;
-/// A heartbeat may seem to come this much after the statement that dates it, microseconds: one more is recorded while that
-/// runs. Beyond it the server's clock was set back, and the age is not known.
+/// How far a heartbeat may appear to lie in the future, because it can be recorded while the query runs.
+/// Beyond this, the server's clock was set back and the heartbeat's age is unknown.
 const AHEAD_MAX_US: i64 = 1_000_000;
 
-/// All channels. Those of group replication are not replication channels in Quorate's sense and are left out.
-pub(super) fn read(answers: &Answers<'_>) -> Result<Vec<Channel>, SessionError> {
-    let Some(set) = answers.of(Part::Channels) else { return Ok(Vec::new()) };
+/// Parses all channels, except the internal ones of Group Replication.
+pub(super) fn read(results: &Answers<'_>) -> Result<Vec<Channel>, SessionError> {
+    let Some(set) = results.of(Part::Channels) else { return Ok(Vec::new()) };
     let mut channels = Vec::new();
     for row in set.rows() {
         let name = row.get("channel_name").or_else(|| row.get("connection_name")).unwrap_or_default();
         let Some(host) = row.filled("source_host").filter(|_| !name.starts_with("group_replication_")) else {
             continue;
         };
-        let nonsense = |what: &str, told: &str| {
-            let told = tame(told, 60);
-            SessionError::Protocol(format!("the server tells `{told}` for the {what} of a channel"))
+        let invalid = |what: &str, value: &str| {
+            let value = tame(value, 60);
+            SessionError::Protocol(format!(
+                "the server reported `{value}` as the {what} of a replication channel"
+            ))
         };
         let source = Address::told(host, row.number("source_port").unwrap_or(3306))
-            .ok_or_else(|| nonsense("source", host))?;
+            .ok_or_else(|| invalid("source", host))?;
         if name.chars().count() > NAME_MAX || !name.chars().all(is_plain) {
-            return Err(nonsense("name", name));
+            return Err(invalid("name", name));
         }
-        channels.push(channel(answers, &row, name, source)?);
+        channels.push(channel(results, &row, name, source)?);
     }
     Ok(channels)
 }
 
 fn channel(
-    answers: &Answers<'_>,
+    results: &Answers<'_>,
     row: &Row<'_>,
     name: &str,
     source: Address,
 ) -> Result<Channel, SessionError> {
-    let heartbeat = answers
+    let heartbeat = results
         .of(Part::Heartbeats)
         .and_then(|set: &ResultSet| set.rows().find(|row| row.get("channel_name") == Some(name)));
     let received = row.get("retrieved_gtid_set").or_else(|| row.get("gtid_io_pos")).unwrap_or_default();
@@ -86,7 +88,7 @@ fn channel(
         receiver_error: error(row, "last_io_errno", "last_io_error"),
         applier_running: row.switch("replica_sql_running").unwrap_or(false),
         applier_error: error(row, "last_sql_errno", "last_sql_error"),
-        received: answers.gtids(received)?,
+        received: results.gtids(received)?,
         by_gtid,
         read_position: position(row, "source_log_file", "read_source_log_pos"),
         executed_position: position(row, "relay_source_log_file", "exec_source_log_pos"),
@@ -108,7 +110,7 @@ fn answers_mariadb(row: &Row<'_>) -> bool {
     row.get("replica_received_heartbeats").is_some()
 }
 
-/// `Yes`, `No`, `Connecting`; MariaDB also `Preparing`, which is on its way to a connection.
+/// Parses `Yes`, `No` or `Connecting`. MariaDB's `Preparing` counts as connecting.
 fn receiver(row: &Row<'_>) -> Receiver {
     match row.get("replica_io_running").unwrap_or_default().to_ascii_lowercase().as_str() {
         "yes" => Receiver::Running,

@@ -36,11 +36,11 @@ pub(super) fn statements(profile: &Profile, with_sizes: bool) -> Vec<(Part, Stri
 }
 
 /// Returns the sample, or `None` if the reading did not include one.
-pub(super) fn read(answers: &Answers<'_>) -> Option<CommitQueue> {
-    let listed = answers.of(Part::Commits)?;
+pub(super) fn read(results: &Answers<'_>) -> Option<CommitQueue> {
+    let listed = results.of(Part::Commits)?;
     let is_held_back = |row: &Row<'_>| row.switch("held_back") == Some(true);
     let size_of = |id: u64| {
-        let row = answers.of(Part::Transactions)?.rows().find(|row| row.number("id") == Some(id))?;
+        let row = results.of(Part::Transactions)?.rows().find(|row| row.number("id") == Some(id))?;
         Some(TransactionSize { rows: row.number("changed")?, age_s: row.number("age_s").unwrap_or(0) })
     };
     let session = |row: Row<'_>| {

@@ -1,5 +1,5 @@
-//! Answers of one reading -> `ServerFacts`. A value the server did not give is `None`; one that makes no sense where
-//! a decision rests on it is an error.
+//! Parses the results of one reading into `ServerFacts`. A value that the server did not return is `None`. An
+//! invalid value is an error if decisions depend on it.
 
 use super::{alliance, channels};
 use crate::{
@@ -18,13 +18,14 @@ use crate::{
     },
 };
 
-/// Longest name of anything (user names have 32 characters on MySQL and 128 on MariaDB, hosts 255).
+/// The longest name that is kept. User names have up to 32 characters on MySQL and 128 on MariaDB, and host
+/// names 255.
 const NAME_MAX: usize = 255;
 
-/// Most hosts of nodes that are named.
+/// The maximum number of node hosts that are listed.
 const HOSTS_MAX: usize = 9;
 
-/// The answers by the statement they belong to.
+/// The result sets of one reading, looked up by the [`Part`] that produced them.
 pub(super) struct Answers<'a> {
     flavor: Flavor,
     parts: &'a [(Part, String)],
@@ -45,35 +46,35 @@ impl<'a> Answers<'a> {
     }
 }
 
-/// Reads the answers to `parts`.
+/// Parses the results of the statements in `parts`.
 pub(super) fn facts(
     profile: &Profile,
     parts: &[(Part, String)],
     sets: &[ResultSet],
 ) -> Result<ServerFacts, SessionError> {
-    let missing = |what: &str| SessionError::Protocol(format!("the server gave no {what}"));
-    // A list that is not there would be read as an empty one: a replica that follows nobody.
+    let missing = |what: &str| SessionError::Protocol(format!("the server returned no {what}"));
+    // A missing result set would be read as an empty one, making a replica look as if it had no source.
     if sets.len() != parts.len() {
-        let what = format!("the server gave {} answers to {} statements", sets.len(), parts.len());
+        let what = format!("the server returned {} results for {} statements", sets.len(), parts.len());
         return Err(SessionError::Protocol(what));
     }
-    let answers = Answers::new(profile.flavor, parts, sets);
+    let results = Answers::new(profile.flavor, parts, sets);
     let variables =
-        answers.of(Part::Variables).and_then(ResultSet::first).ok_or_else(|| missing("variables"))?;
-    let status = Status(answers.of(Part::Status));
+        results.of(Part::Variables).and_then(ResultSet::first).ok_or_else(|| missing("variables"))?;
+    let status = Status(results.of(Part::Status));
     let needed = |name: &str| variables.switch(name).ok_or_else(|| missing(name));
     let version: Version = variables
         .get("version")
         .ok_or_else(|| missing("version"))?
         .parse()
         .map_err(|error| SessionError::Protocol(format!("{error}")))?;
-    let gtids = |name: &str| answers.gtids(variables.get(name).unwrap_or_default());
+    let gtids = |name: &str| results.gtids(variables.get(name).unwrap_or_default());
     let (executed, purged) = match profile.flavor {
         Flavor::MySql => (gtids("gtid_executed")?, Some(gtids("gtid_purged")?)),
         Flavor::MariaDb => {
             let mut executed = gtids("gtid_binlog_state")?;
             executed.merge(&gtids("gtid_replica_pos")?);
-            (executed, before_the_oldest_binlog(&answers))
+            (executed, before_the_oldest_binlog(&results))
         }
     };
     let connections = status.number("threads_connected").zip(variables.number("max_connections"));
@@ -95,34 +96,35 @@ pub(super) fn facts(
         binlog_format: Some(variables.words("binlog_format", NAME_MAX)).filter(|format| !format.is_empty()),
         semi_sync: semi_sync(profile.flavor, &variables, &status),
         connections,
-        channels: channels::read(&answers)?,
-        replicas: answers.of(Part::Replicas).map(|set| set.rows().filter_map(|row| replica(&row)).collect()),
-        dump_clients: answers
+        channels: channels::read(&results)?,
+        replicas: results.of(Part::Replicas).map(|set| set.rows().filter_map(|row| replica(&row)).collect()),
+        dump_clients: results
             .of(Part::DumpThreads)
             .map(|set| set.rows().filter_map(|row| dump_client(&row)).collect()),
-        durability: answers
+        durability: results
             .of(Part::Durability)
             .and_then(ResultSet::first)
             .and_then(|row| row.number("sync_binlog").zip(row.number("innodb_flush_log_at_trx_commit"))),
-        claims: answers.of(Part::Claims).map(|set| {
-            let by_sessions = answers.of(Part::Keepers).and_then(keepers);
+        claims: results.of(Part::Claims).map(|set| {
+            let by_sessions = results.of(Part::Keepers).and_then(keepers);
             claims(set).into_iter().chain(by_sessions).collect()
         }),
-        routine: super::routine::read(&answers),
-        alliance: answers
+        routine: super::routine::read(&results),
+        alliance: results
             .of(Part::Alliance)
             .zip(profile.alliance)
             .and_then(|(set, kind)| alliance::read(kind, set)),
     })
 }
 
-/// The event's text is `[0-1-100,1-2-7]`.
-fn before_the_oldest_binlog(answers: &Answers<'_>) -> Option<GtidSet> {
-    let list = answers.of(Part::Purged)?.rows().find(|row| row.get("event_type") == Some("Gtid_list"))?;
-    answers.gtids(list.get("info")?.strip_prefix('[')?.strip_suffix(']')?).ok()
+/// Returns the GTID position at the start of the oldest binlog. The event's text looks like
+/// `[0-1-100,1-2-7]`.
+fn before_the_oldest_binlog(results: &Answers<'_>) -> Option<GtidSet> {
+    let list = results.of(Part::Purged)?.rows().find(|row| row.get("event_type") == Some("Gtid_list"))?;
+    results.gtids(list.get("info")?.strip_prefix('[')?.strip_suffix(']')?).ok()
 }
 
-/// Counters, by lower-case name.
+/// Status variables, looked up by name in any case.
 struct Status<'a>(Option<&'a ResultSet>);
 
 impl Status<'_> {
@@ -135,20 +137,21 @@ impl Status<'_> {
         self.text(name)?.trim().parse().ok()
     }
 
-    /// Of a semi-sync counter under either name.
-    fn semi(&self, role: [&str; 2], of: &str) -> Option<&str> {
-        role.iter().find_map(|role| self.text(&format!("rpl_semi_sync_{role}_{of}")))
+    /// Returns a semi-sync status variable under its new or its old name.
+    fn semi(&self, role: [&str; 2], suffix: &str) -> Option<&str> {
+        role.iter().find_map(|role| self.text(&format!("rpl_semi_sync_{role}_{suffix}")))
     }
 }
 
-/// A part of the identity that is left out would be no evidence against anybody: what a flavour always tells must be there.
+/// Parses the identity. A missing identifier would match any server, so those that the flavor always has are
+/// required.
 fn identity(flavor: Flavor, variables: &Row<'_>) -> Result<Identity, SessionError> {
-    let missing = |what: &str| SessionError::Protocol(format!("the server gave no {what}"));
+    let missing = |what: &str| SessionError::Protocol(format!("the server returned no {what}"));
     let server_uuid = uuid(variables, "server_uuid");
     if flavor == Flavor::MySql && server_uuid.is_none() {
         return Err(missing("server_uuid"));
     }
-    // `unknown` where the machine has no network card to derive it from.
+    // The value is `unknown` if the host has no network card to derive it from.
     let server_uid = variables.filled("server_uid").filter(|uid| *uid != "unknown");
     Ok(Identity {
         flavor,
@@ -158,12 +161,13 @@ fn identity(flavor: Flavor, variables: &Row<'_>) -> Result<Identity, SessionErro
     })
 }
 
-/// A UUID; `None` for a text that is none.
+/// Returns the column's value in lower case, if it is a UUID.
 pub(super) fn uuid(row: &Row<'_>, name: &str) -> Option<String> {
     row.filled(name).filter(|text| is_uuid(text)).map(str::to_ascii_lowercase)
 }
 
-/// MariaDB 12 made it an enumeration whose values other than `OFF` all refuse ordinary writes.
+/// Parses `read_only`. MariaDB 12 made it an enumeration in which every value but `OFF` refuses ordinary
+/// writes.
 fn read_only(variables: &Row<'_>) -> Option<bool> {
     let text = variables.filled("read_only")?;
     Some(switch(text).unwrap_or(true))

@@ -1,4 +1,4 @@
-//! Answers kept in files, read by the same code as those of a server. For tests only.
+//! Parses recorded query results with the code that parses a live server's. For tests only.
 
 use super::parse;
 use crate::{
@@ -12,8 +12,8 @@ use crate::{
     },
 };
 
-/// Reads answers kept in a file: `== profile`, `== variables` ... each followed by rows of `Name: value`, rows divided
-/// by lines of `*`. For tests; the parts are those of a reading with inventory.
+/// Parses a recorded inventory. The text has sections such as `== profile` and `== variables`. Each holds
+/// rows of `Name: value` lines, and a line of `*` starts a row.
 #[doc(hidden)]
 pub fn parse_recorded(flavor: Flavor, version: &str, text: &str) -> Result<ServerFacts, String> {
     let section = |name: &str| {

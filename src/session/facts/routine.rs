@@ -1,4 +1,5 @@
-//! Reads a server's binlog filters, the beginning of its binlogs and its scheduled events from the answers of an inventory.
+//! Parses a server's binlog filters, the start of its binlogs and its scheduled events from the results of an
+//! inventory.
 
 use super::parse::Answers;
 use crate::{
@@ -9,7 +10,7 @@ use crate::{
     session::{ResultSet, Row, dialect::Part},
 };
 
-/// Longest list of filtered databases that is kept.
+/// The longest list of filtered databases that is kept.
 const FILTER_MAX: usize = 255;
 
 /// The query for [`Part::Events`]. An account sees the events of databases in which it has the privilege EVENT. The join yields one
@@ -21,9 +22,9 @@ pub(crate) const EVENTS: &str = "SELECT UNIX_TIMESTAMP() AS now_s, @@read_only A
     EXECUTE_AT IS NOT NULL AND (EXECUTE_AT>CONVERT_TZ(UTC_TIMESTAMP(),'+00:00',TIME_ZONE)) IS NOT TRUE AS is_due \
     FROM (SELECT 1) AS this_server LEFT JOIN information_schema.EVENTS ON TRUE";
 
-/// Returns `None` for a probe that is no inventory.
-pub(super) fn read(answers: &Answers<'_>) -> Option<Routine> {
-    let (filters, listed) = (answers.of(Part::BinlogFilters), answers.of(Part::Events));
+/// Returns `None` if the probe was not an inventory.
+pub(super) fn read(results: &Answers<'_>) -> Option<Routine> {
+    let (filters, listed) = (results.of(Part::BinlogFilters), results.of(Part::Events));
     filters.or(listed)?;
     let status = filters.and_then(ResultSet::first);
     let filter = |column: &str| {
@@ -40,13 +41,13 @@ pub(super) fn read(answers: &Answers<'_>) -> Option<Routine> {
         events: listed.map(events).unwrap_or_default(),
         read_at_s,
         writable_since_s: read_at_s.filter(|_| is_writable),
-        binlogs_begin_after: binlogs_begin_after(answers),
+        binlogs_begin_after: binlogs_begin_after(results),
     })
 }
 
-/// Returns the events in an answer to [`EVENTS`].
-pub(crate) fn events(answer: &ResultSet) -> Vec<ScheduledEvent> {
-    answer.rows().filter_map(|row| event(&row)).collect()
+/// Returns the events in a result of [`EVENTS`].
+pub(crate) fn events(result: &ResultSet) -> Vec<ScheduledEvent> {
+    result.rows().filter_map(|row| event(&row)).collect()
 }
 
 /// Reads a row with the column names of [`EVENTS`].
@@ -75,15 +76,15 @@ fn event(row: &Row<'_>) -> Option<ScheduledEvent> {
 
 /// Returns the position before the first transaction that a MariaDB server ever logged. In a domain in which it has logged nothing,
 /// that is its `gtid_slave_pos`.
-fn binlogs_begin_after(answers: &Answers<'_>) -> Option<GtidSet> {
-    let first_events = answers.of(Part::Purged)?;
-    let variables = answers.of(Part::Variables)?.first()?;
+fn binlogs_begin_after(results: &Answers<'_>) -> Option<GtidSet> {
+    let first_events = results.of(Part::Purged)?;
+    let variables = results.of(Part::Variables)?.first()?;
     let domain = |gtid: &str| gtid.trim().split('-').next().map(str::to_owned);
     let logged: Vec<String> = variables.get("gtid_binlog_state")?.split(',').filter_map(domain).collect();
     let applied = variables.get("gtid_replica_pos")?.split(',');
     let unlogged = applied.filter(|gtid| domain(gtid).is_some_and(|domain| !logged.contains(&domain)));
     let position: Vec<String> = unlogged.map(str::to_owned).chain(before_first_gtid(first_events)).collect();
-    answers.gtids(&position.join(",")).ok().filter(|position| !position.is_empty())
+    results.gtids(&position.join(",")).ok().filter(|position| !position.is_empty())
 }
 
 /// Returns the GTID before the first one of a binlog that has no predecessor. The event's text is like `BEGIN GTID 0-2-151 cid=7`.
