@@ -1,8 +1,9 @@
-//! Watching one server: when to look, over what, and what each look brought. Judges nothing; who sums the events up
-//! counts silence from the last answer, by the times they carry.
+//! Probes one server on a schedule and reports each result as an event. This module makes no judgment: the
+//! consumer of the events uses their timestamps to measure how long a server has been silent.
 //!
-//! One task and one held connection a server, no shared pool: a dead server starves nobody. A probe is one round trip
-//! on the held connection. The end of that connection is reported the moment it comes, even between two probes.
+//! Each server has its own task and one persistent connection, so a dead server cannot starve the probes of
+//! others. A probe is one round trip on that connection. If the connection closes, that is reported at once,
+//! even between probes.
 
 mod attempt;
 mod event;
@@ -23,7 +24,7 @@ use crate::{
     session::{Account, FactsReader, Purpose, ReadError, Reading, Session, SessionOptions},
 };
 
-/// What a prober can be told.
+/// A request to a prober.
 #[derive(Debug)]
 enum Command {
     Urgent { bound: Duration, answer: oneshot::Sender<ProbeEvent> },
@@ -33,52 +34,54 @@ enum Command {
     Discard,
 }
 
-/// The owner's end of a prober. Dropping it ends the prober and its connection.
+/// The handle of a prober. Dropping it stops the prober and closes its connection.
 #[derive(Debug)]
 pub struct ProbeHandle {
     commands: mpsc::Sender<Command>,
 }
 
-/// Commands waiting for a prober; it takes each within a turn of its loop.
+/// The capacity of a prober's command queue. The prober takes one command per iteration of its loop.
 const COMMANDS_MAX: usize = 64;
 
 impl ProbeHandle {
-    /// Asks for a fresh attempt at once: over a *new* connection, and over the held one besides. Resolves with the
-    /// first answer or refusal, or at `bound` with what was seen until then (*silent*, if nothing). Each event is
-    /// sent to the prober's channel too.
-    pub fn urgent(&self, bound: Duration) -> oneshot::Receiver<ProbeEvent> {
-        let (answer, receiver) = oneshot::channel();
-        self.tell(Command::Urgent { bound, answer });
+    /// Probes at once, over both a new connection and the persistent one. Resolves with the first response or
+    /// refusal, or after `timeout` with what was seen until then ([`Outcome::Silent`] if nothing). Every
+    /// event also goes to the prober's event channel.
+    pub fn urgent(&self, timeout: Duration) -> oneshot::Receiver<ProbeEvent> {
+        let (reply, receiver) = oneshot::channel();
+        self.tell(Command::Urgent { bound: timeout, answer: reply });
         receiver
     }
 
-    /// Probes now instead of when it is due.
+    /// Probes now, without waiting for the next interval.
     pub fn reprobe(&self) {
         self.tell(Command::Reprobe);
     }
 
-    /// Reads a full inventory with the next probe, now.
+    /// Reads a full inventory now.
     pub fn inventory_now(&self) {
         self.tell(Command::Inventory);
     }
 
-    /// Changes intervals and mode.
+    /// Changes the intervals and the mode.
     pub fn set(&self, settings: ProbeSettings) {
         self.tell(Command::Settings(settings));
     }
 
-    /// Throws away attempts that are under way (this node was paused: their times mean nothing) and begins anew.
+    /// Discards the running attempts and starts again. Use this after the node has stalled, which makes their
+    /// timings meaningless.
     pub fn discard(&self) {
         self.tell(Command::Discard);
     }
 
-    /// A full queue means that the prober has more than enough to do at once: the command is dropped.
+    /// Sends a command. It is dropped if the queue is full, because the prober then already has plenty of
+    /// immediate work.
     fn tell(&self, command: Command) {
         let _ = self.commands.try_send(command);
     }
 }
 
-/// Starts watching a server. Events go to `events`; the prober waits when it is full and ends when it is closed.
+/// Starts probing a server. The prober waits while `events` is full, and stops when `events` is closed.
 pub fn spawn(
     target: ProbeTarget,
     account: Arc<Account>,
@@ -91,20 +94,20 @@ pub fn spawn(
     ProbeHandle { commands }
 }
 
-/// Reads one server's facts over a connection of its own, for discovery.
+/// Reads a server's facts over a one-off connection, for discovery.
 pub async fn read_once(
     address: &Address,
     account: &Account,
     node: u64,
     inventory: bool,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Reading, ReadError> {
     let began = tokio::time::Instant::now();
-    let options = SessionOptions { login_within: within, ..SessionOptions::new(Purpose::Probe, node) };
+    let options = SessionOptions { login_within: timeout, ..SessionOptions::new(Purpose::Probe, node) };
     let mut session = Session::open(address, account, &options).await?;
     let mut reader = FactsReader::new(&account.user);
-    let left = within.saturating_sub(began.elapsed());
-    let reading = reader.read(&mut session, inventory, left).await;
+    let remaining = timeout.saturating_sub(began.elapsed());
+    let reading = reader.read(&mut session, inventory, remaining).await;
     session.close().await;
     reading
 }

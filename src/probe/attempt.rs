@@ -1,4 +1,4 @@
-//! One look at a server, run as a task of its own so that nothing the prober does can cancel it half-way.
+//! One probe attempt. It runs as its own task, so that nothing in the prober's loop can cancel it halfway.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,22 +12,22 @@ use crate::{
     },
 };
 
-/// Bound of dialling and login of a fresh attempt, and then of its answer.
+/// The timeout for connecting and logging in on a new connection, and again for the probe's response.
 pub(super) const FRESH_WITHIN: Duration = Duration::from_secs(1);
 
-/// How long a late answer is awaited on the held connection before that is given up: a frozen server that thaws
-/// answers what it was asked before, at once.
+/// How long the persistent connection waits for a late response. A frozen server that resumes answers the
+/// pending probe at once.
 pub(super) const LINGER: Duration = Duration::from_secs(60);
 
-/// What an attempt goes over.
+/// The connection that an attempt uses.
 pub(super) enum Over {
-    /// The held connection, lent to the attempt.
+    /// The persistent connection, which is lent to the attempt.
     Held(Session),
-    /// A new one.
+    /// A new connection.
     Fresh,
 }
 
-/// A finished attempt; `session` is whole and idle, where there still is one.
+/// A finished attempt. If `session` is present, it is usable and idle.
 pub(super) struct Finished {
     pub(super) seq: u64,
     pub(super) fresh: bool,
@@ -43,7 +43,7 @@ pub(super) struct Finished {
     pub(super) not_hung: Vec<u32>,
 }
 
-/// What an attempt needs to know.
+/// The inputs of an attempt.
 pub(super) struct Attempt {
     pub(super) seq: u64,
     pub(super) address: Address,
@@ -52,16 +52,17 @@ pub(super) struct Attempt {
     pub(super) reader: FactsReader,
     pub(super) scope: Scope,
     pub(super) hung: HungProbes,
-    /// Pause before an unanswered connection request is sent again.
+    /// The interval between parallel connection attempts.
     pub(super) dial_again: Duration,
 }
 
 impl Attempt {
-    /// Starts it. The result goes to `done`; aborting the task cuts its connection and sends nothing.
-    pub(super) fn start(mut self, over: Over, done: mpsc::UnboundedSender<Finished>) -> AbortHandle {
+    /// Starts the attempt, which sends its result to `done`. Aborting the task closes its connection and
+    /// sends nothing.
+    pub(super) fn start(mut self, connection: Over, done: mpsc::UnboundedSender<Finished>) -> AbortHandle {
         let began = Instant::now();
         tokio::spawn(async move {
-            let (fresh, opened, within) = match over {
+            let (fresh, opened, timeout) = match connection {
                 Over::Held(session) => (false, Ok(session), LINGER),
                 Over::Fresh => {
                     let options = SessionOptions {
@@ -76,7 +77,7 @@ impl Attempt {
             let (result, session) = match opened {
                 Ok(mut session) => {
                     let id = session.id();
-                    match self.read(&mut session, within, &mut not_hung).await {
+                    match self.read(&mut session, timeout, &mut not_hung).await {
                         Some(result) => {
                             match result {
                                 Err(ReadError::Session(SessionError::Silent { .. })) => hung = id,
@@ -91,7 +92,7 @@ impl Attempt {
             };
             let (ended, inventory) = (Instant::now(), self.scope.inventory);
             let Self { seq, reader, .. } = self;
-            // The prober may be gone; then the session ends with this message.
+            // If the prober has stopped, dropping this message closes the session.
             let _ = done.send(Finished {
                 seq,
                 fresh,
@@ -112,15 +113,15 @@ impl Attempt {
     async fn read(
         &mut self,
         session: &mut Session,
-        within: Duration,
+        timeout: Duration,
         not_hung: &mut Vec<u32>,
     ) -> Option<Result<Reading, ReadError>> {
-        match self.hung.refresh(session, self.scope, within).await {
+        match self.hung.refresh(session, self.scope, timeout).await {
             Ok(ended) => *not_hung = ended,
             Err(error) => return Some(Err(error.into())),
         }
         self.scope = self.hung.allow(self.scope)?;
-        Some(self.reader.read_scope(session, self.scope, within).await)
+        Some(self.reader.read_scope(session, self.scope, timeout).await)
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a prober is given and what it tells.
+//! A prober's settings and the events that it reports.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,32 +15,31 @@ use crate::{
 /// The server to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeTarget {
-    /// Quorate's name for it, where it has one; carried in each event, compared with nothing.
+    /// The server's id, if it has one. It is copied into each event and is not verified here.
     pub server: Option<ServerId>,
-    /// Where it is dialled.
     pub address: Address,
 }
 
-/// How hard a server is looked at.
+/// How aggressively a server is probed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// At the interval.
+    /// Probe at the configured interval.
     #[default]
     Steady,
-    /// Suspected, or fenced while away: while there is no connection, at most one attempt in flight, begun 50 ms
-    /// after the last one ended and left waiting for the greeting up to 1 s, for 10 minutes; then one each second.
-    /// A thawed or healed server is met within that, and a frozen host does not collect attempts.
+    /// For a server that is suspected to have failed, or has a pending fence. While there is no connection,
+    /// one attempt runs at a time and waits up to 1 s for the greeting. The next starts 50 ms later for the
+    /// first 10 minutes, and 1 s later after that. A returning server is noticed quickly, and attempts do not
+    /// pile up on a frozen host.
     Suspected,
 }
 
-/// When to look.
+/// When and how a server is probed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProbeSettings {
-    /// From the beginning of one probe to that of the next. Default 1 s; primaries 250 ms.
+    /// The time from the start of one probe to the start of the next. Default 1 s; 250 ms for primaries.
     pub interval: Duration,
-    /// The same for full inventories. Default 60 s.
+    /// The interval between full inventories. Default 60 s.
     pub inventory_interval: Duration,
-    /// How hard.
     pub mode: Mode,
 }
 
@@ -54,78 +53,78 @@ impl Default for ProbeSettings {
     }
 }
 
-/// The result of one look, or the end of the held connection.
+/// The result of one probe, or a notice that the persistent connection closed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ProbeEvent {
-    /// As the target says.
+    /// The id from the [`ProbeTarget`].
     pub server: Option<ServerId>,
-    /// Where it was dialled.
     pub address: Address,
-    /// Number of the attempt, rising with each begun. A late answer carries the number of its *silent*.
+    /// The attempt's sequence number. A late response has the same number as the [`Outcome::Silent`] event
+    /// before it.
     pub seq: u64,
     /// When the attempt began.
     pub began: Instant,
-    /// When this came to be known.
+    /// When the outcome became known.
     pub ended: Instant,
-    /// Whether it went over a new connection.
+    /// Whether the attempt used a new connection.
     pub fresh: bool,
-    /// What came of it.
     pub outcome: Outcome,
 }
 
-/// The absence of an answer.
+/// The details of a probe that timed out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Silence {
-    /// Whether the server had spoken on that very connection: it accepts, and then says no more.
+    /// Whether the server had already sent data on this connection, so it accepts connections but then hangs.
     pub greeted: bool,
-    /// In words.
+    /// A human-readable description.
     pub why: String,
 }
 
-/// What came of a look at a server.
+/// The outcome of a probe.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
-    /// It answered, perhaps late.
+    /// The server responded, possibly late.
     Answered {
-        /// What it said.
         facts: Box<ServerFacts>,
-        /// What it would not say for want of a grant.
+        /// The parts that could not be read because a grant is missing.
         lacking: Vec<MissingGrant>,
-        /// The sessions that were committing. Sampled only while a writable server's GTID position stands still.
+        /// The sessions that were committing. Sampled only while a writable server's GTID position is not
+        /// advancing.
         commits: Option<CommitQueue>,
     },
-    /// Its port refused the connection.
+    /// The port refused the connection.
     Refused,
-    /// Nothing came within the deadline; an answer may follow under the same number.
+    /// The probe timed out. A late response may follow with the same sequence number.
     Silent(Silence),
-    /// The held connection ended: at once, whether or not a probe was under way.
+    /// The persistent connection closed. This is reported at once, whether or not a probe was running.
     Closed(String),
-    /// The network or the resolver said no.
+    /// The host name does not resolve, or the network reports the host as unreachable.
     Unreachable(String),
-    /// It lives and does not let this account in.
+    /// The server is alive but refuses the login.
     AccessDenied(String),
-    /// It lives and has no connection left.
+    /// The server is alive but has reached its connection limit.
     TooManyConnections(String),
-    /// It says that it is going down.
+    /// The server reports that it is shutting down.
     ShuttingDown(String),
-    /// It is in offline mode and this account may not enter then.
+    /// The server is in offline mode, which locks this account out.
     OfflineMode(String),
-    /// Something else listens there.
+    /// The service on that port is not a MySQL or MariaDB server.
     NotMySql(String),
-    /// TLS could not be agreed on.
+    /// The TLS handshake failed.
     Tls(String),
-    /// It lives, and does not let this account read what every verdict needs.
+    /// The server is alive, but the account may not read the facts that every verdict needs.
     MissingGrant(MissingGrant),
-    /// It answered with something else that is no use.
+    /// The server sent an error or an unusable response.
     Failed(String),
-    /// What a failover will need there was tried. No attempt of the prober's own: it says nothing of silence.
+    /// The result of an access check. It does not come from the prober, and does not count when measuring
+    /// silence.
     Inspected(Arc<Access>),
-    /// What it answers to policy `lag_by`, or why it did not. No attempt of the prober's own either.
+    /// The result of the policy's `lag_by` query, or its error. It does not come from the prober either.
     Beats(Result<Beats, String>),
 }
 
 impl Outcome {
-    /// Whether a living server process spoke, whatever it said.
+    /// Returns whether a running server process sent any response, including an error.
     pub fn spoke(&self) -> bool {
         !matches!(
             self,
@@ -138,7 +137,8 @@ impl Outcome {
         )
     }
 
-    /// Whether an urgent look is settled by it: everything but the absence of a word.
+    /// Returns whether this outcome completes an urgent probe. Only a timeout, a closed connection or an
+    /// unreachable host does not.
     pub(super) fn settles(&self) -> bool {
         !matches!(self, Self::Silent(_) | Self::Closed(_) | Self::Unreachable(_))
     }
@@ -154,7 +154,7 @@ impl From<ReadError> for Outcome {
         match error {
             SessionError::Refused => Self::Refused,
             SessionError::Silent { awaited, .. } => {
-                // What is awaited behind the greeting.
+                // The login and the response are awaited only after the greeting has arrived.
                 Self::Silent(Silence { greeted: matches!(awaited, "login" | "answer"), why: text })
             }
             SessionError::Closed(_) => Self::Closed(text),

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use crate::session::{Scope, Session, SessionError};
 
-/// Hung probes from which on no further probe is sent. A single one may be that session's own trouble.
+/// The number of hung probes at which probing stops. A single hung probe may be a fault of that session
+/// alone.
 const HUNG_MAX: usize = 2;
-/// The most ids that are kept. There are more than [`HUNG_MAX`] only if the process list itself hangs.
+/// The maximum number of ids that are kept. There are more than [`HUNG_MAX`] only if the process list itself
+/// hangs.
 const REMEMBERED_MAX: usize = 16;
 
 /// Connection ids of one prober's sessions that left a probe unanswered.
@@ -37,7 +39,7 @@ impl HungProbes {
         &mut self,
         session: &mut Session,
         wanted: Scope,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Vec<u32>, SessionError> {
         if self.allow(wanted) == Some(wanted) {
             return Ok(Vec::new());
@@ -53,7 +55,7 @@ impl HungProbes {
              AND TIME>=1 AND USER=SUBSTRING_INDEX(USER(),'@',1)",
             ids.join(",")
         );
-        let sets = session.run(&sql, within).await?;
+        let sets = session.run(&sql, timeout).await?;
         let running: Vec<u32> =
             sets.iter().flat_map(|set| set.rows()).filter_map(|row| row.number("id")).collect();
         let ended: Vec<u32> = self.0.iter().copied().filter(|id| !running.contains(id)).collect();

@@ -1,4 +1,4 @@
-//! When the next look at a server is due. Times come in as arguments.
+//! Schedules the probes of one server. The current time is always passed in as an argument.
 
 use std::time::Duration;
 
@@ -7,33 +7,35 @@ use tokio::time::Instant;
 use super::{Mode, ProbeSettings};
 use crate::session::{DIAL_AGAIN, DIAL_AGAIN_SOON};
 
-/// A dying server closes its connections before its listening socket: an attempt may be accepted and reset, and says
-/// nothing. It is repeated after this pause, doubling up to the second, so many times, or while somebody waits
-/// urgently.
+/// The first delay before retrying a connection that was accepted and then reset. A dying server closes its
+/// connections before its listening socket, so a reset is inconclusive. The delay doubles up to
+/// `RESET_BACKOFF_MAX`. Retries stop after `RESET_RETRIES`, unless an urgent probe is waiting.
 const RESET_PAUSE: Duration = Duration::from_millis(2);
 const RESET_PAUSE_MAX: Duration = Duration::from_millis(50);
 const RESET_RETRIES: u32 = 10;
-/// Suspected: pause between two attempts, at first and later.
+/// The delay between attempts on a suspected server, initially and after [`SUSPECTED_FOR`].
 const SUSPECTED_PAUSE: Duration = Duration::from_millis(50);
 const SUSPECTED_PAUSE_LATER: Duration = Duration::from_secs(1);
-/// Suspected: how long "at first" is.
+/// How long a suspected server is probed at the fast interval.
 const SUSPECTED_FOR: Duration = Duration::from_secs(600);
 
-/// The clockwork of one prober.
+/// The schedule of one prober.
 pub struct Pace {
     settings: ProbeSettings,
     suspected_since: Option<Instant>,
     due: Instant,
     inventory_due: Instant,
-    /// When an attempt that was reset is repeated, and how many were reset in a row.
+    /// When to retry after a connection reset. `resets` counts the consecutive resets.
     retry: Option<Instant>,
     resets: u32,
-    /// Put between the first look and the second, once: spreads the probers of a node over the interval.
+    /// A one-time offset between the first and second probe, which spreads a node's probers over the
+    /// interval.
     spread: Option<u64>,
 }
 
 impl Pace {
-    /// The first look is due at once; `spread` is any number that differs between servers.
+    /// Creates a schedule whose first probe is due at once. `spread` is any number that differs between
+    /// servers.
     pub fn new(settings: ProbeSettings, spread: u64, now: Instant) -> Self {
         Self {
             settings,
@@ -46,7 +48,7 @@ impl Pace {
         }
     }
 
-    /// Takes other settings; what they make due earlier is due earlier.
+    /// Applies new settings. Shorter intervals take effect at once.
     pub fn set(&mut self, settings: ProbeSettings, now: Instant) {
         self.suspected_since = match settings.mode {
             Mode::Steady => None,
@@ -57,22 +59,21 @@ impl Pace {
         self.inventory_due = self.inventory_due.min(now + self.settings.inventory_interval);
     }
 
-    /// When something is due.
+    /// Returns when the next probe or retry is due.
     pub fn next(&self) -> Instant {
         self.retry.map_or(self.due, |retry| retry.min(self.due))
     }
 
-    /// Whether a look is due.
     pub fn is_due(&self, now: Instant) -> bool {
         now >= self.due
     }
 
-    /// Whether the next look is to be an inventory.
+    /// Returns whether the next probe should be a full inventory.
     pub fn is_inventory_due(&self, now: Instant) -> bool {
         now >= self.inventory_due
     }
 
-    /// Makes a look due at once.
+    /// Makes a probe due at once.
     pub fn hurry(&mut self, now: Instant) {
         self.due = now;
     }
@@ -88,8 +89,8 @@ impl Pace {
         self.inventory_due = now;
     }
 
-    /// A look has begun. One that came late does not move those after it: what a pause of this node made due at once would
-    /// else be due at once for ever.
+    /// Records that a probe has started. A late probe does not shift the schedule. Otherwise all probes that
+    /// became due together during a stall of this node would stay synchronized for ever.
     pub fn began(&mut self, now: Instant) {
         let interval = self.settings.interval;
         let micros = interval.as_micros().max(1);
@@ -102,17 +103,17 @@ impl Pace {
         self.due = now + interval + moved(offset) - moved(late);
     }
 
-    /// An inventory was read.
+    /// Records that an inventory was read.
     pub fn inventoried(&mut self, now: Instant) {
         self.inventory_due = now + self.settings.inventory_interval;
     }
 
-    /// An attempt ended without an answer and no connection is there: the next is due after the pause.
+    /// Records that an attempt failed and there is no connection, and schedules the next attempt.
     pub fn failed(&mut self, now: Instant) {
         self.due = self.due.min(now + self.pause(now)).max(now + SUSPECTED_PAUSE);
     }
 
-    /// An attempt was accepted and reset; `urgent`: somebody waits.
+    /// Records that a connection was accepted and then reset. `urgent` says that an urgent probe is waiting.
     pub fn reset(&mut self, urgent: bool, now: Instant) {
         if self.resets < RESET_RETRIES || urgent {
             self.retry = Some(now + (RESET_PAUSE * 2u32.pow(self.resets.min(10))).min(RESET_PAUSE_MAX));
@@ -120,12 +121,12 @@ impl Pace {
         }
     }
 
-    /// An attempt ended otherwise.
+    /// Records that an attempt ended without a reset.
     pub fn not_reset(&mut self) {
         self.resets = 0;
     }
 
-    /// Takes the repetition that is due.
+    /// Returns whether a retry is due, and clears it if so.
     pub fn take_retry(&mut self, now: Instant) -> bool {
         let due = self.retry.is_some_and(|at| now >= at);
         if due {
@@ -134,8 +135,8 @@ impl Pace {
         due
     }
 
-    /// Pause before an unanswered connection request is sent again: a server that returns from a partition is to be
-    /// heard of in the first packet after it.
+    /// Returns the interval between parallel connection attempts. It is short for a suspected server, so that
+    /// the end of a partition is noticed at once.
     pub fn dial_again(&self, now: Instant) -> Duration {
         match self.pause(now) == SUSPECTED_PAUSE {
             true => DIAL_AGAIN_SOON,
@@ -143,7 +144,7 @@ impl Pace {
         }
     }
 
-    /// From the end of a failed attempt to the next.
+    /// Returns the delay from the end of a failed attempt to the next one.
     fn pause(&self, now: Instant) -> Duration {
         match self.suspected_since {
             None => self.settings.interval,
@@ -164,7 +165,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn the_second_look_is_spread_and_the_third_is_not() {
+    fn only_the_second_probe_is_offset() {
         let t = Instant::now();
         let mut pace = Pace::new(settings(Mode::Steady), 1_000_100_000, t);
         assert!(pace.is_due(t) && pace.is_inventory_due(t));
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_interval_holds_at_once() {
+    fn a_shorter_interval_takes_effect_at_once() {
         let t = Instant::now();
         let mut pace = Pace::new(settings(Mode::Steady), 0, t);
         pace.began(t);
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_look_does_not_move_the_next() {
+    fn a_late_probe_does_not_shift_the_schedule() {
         let t = Instant::now();
         let mut pace = Pace::new(settings(Mode::Steady), 0, t);
         pace.began(t);
@@ -196,7 +197,7 @@ mod tests {
             pace.began(t + late * MS);
             assert_eq!(pace.next(), t + next * MS, "{late}");
         }
-        // One that nobody had planned begins a new row.
+        // An early, unscheduled probe restarts the schedule.
         pace.began(t + 1_710 * MS);
         assert_eq!(pace.next(), t + 1_960 * MS);
     }
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn resets_are_repeated_with_growing_pauses_and_not_for_ever() {
+    fn resets_are_retried_with_backoff_up_to_a_limit() {
         let t = Instant::now();
         let mut pace =
             Pace::new(ProbeSettings { interval: Duration::from_secs(60), ..settings(Mode::Steady) }, 0, t);

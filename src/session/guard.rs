@@ -1,54 +1,58 @@
-//! What a server may send to the driver, looked at on its way there: how much in one answer, and in plain text what
-//! each packet begins with. The driver believes what it is told, and some of it would end the process or keep its
-//! thread busy for minutes (mysql_async 0.37, mysql_common 0.37). Through TLS only the amount can be seen.
+//! Validates the data that a server sends, before it reaches the driver. The driver trusts its input, and
+//! some inputs would abort the process or block a thread for minutes (mysql_async 0.37, mysql_common 0.37).
+//! The guard limits the size of each response. On unencrypted connections it also checks the start of each
+//! packet.
 
-/// Most bytes of one answer: two GTID sets of the largest packet.
+/// The largest response: two GTID sets of the maximum packet size.
 pub(super) const ANSWER_BYTES_MAX: u64 = 32 << 20;
-/// Most columns of a result set (MySQL 8.4 manual, 10.4.7). The driver reserves room for as many as are announced; what
-/// the system has no room for ends the process.
+/// The maximum number of columns in a result set (MySQL 8.4 manual, 10.4.7). The driver allocates memory for
+/// the announced number, and a failed allocation aborts the process.
 const COLUMNS_MAX: u64 = 4_096;
-/// `parsec`: the client is told to hash its password 1024 << this times. 2^18 take some 0.2 s; the driver goes up to 2^30.
+/// The largest work factor for `parsec` authentication, in which the client hashes its password `1024 <<
+/// factor` times. 2^18 rounds take about 0.2 s; the driver would accept 2^30.
 const PARSEC_FACTOR_MAX: u8 = 8;
-/// Most packets of the server in one of its turns of the login: `caching_sha2_password` says first that it is content.
+/// The maximum number of consecutive server packets during login. `caching_sha2_password` sends a success
+/// marker before its OK.
 const TURNS: u8 = 2;
-/// Payload of a packet that is continued in the next.
+/// The payload length of a packet that continues in the next one.
 const FULL: usize = 0xff_ffff;
-/// What is looked at of a packet: header, and as much of the payload as a count, or parsec's salt with its marks, takes.
+/// How much of each packet is inspected: the header, and enough payload for a column count or the start of
+/// parsec's salt packet.
 const SEEN_MAX: usize = 4 + 9;
 
-/// The server's side of one connection, from its first byte on.
+/// Tracks the data that the server sends on one connection, from its first byte.
 #[derive(Debug, Default)]
 pub(super) struct Guard {
-    /// The connection is plain text.
+    /// Whether the connection is unencrypted.
     plain: bool,
-    /// Bytes since the driver last said something.
+    /// The bytes received since the driver last sent anything.
     answered: u64,
-    /// First bytes of the packet under way.
+    /// The first bytes of the current packet.
     seen: Vec<u8>,
-    /// Bytes of it that are still to come.
+    /// The bytes of the current packet that have not arrived yet.
     left: usize,
-    /// The packet before it is continued in this one.
+    /// Whether the last packet header announced a continuation packet.
     continued: bool,
-    /// During the login: packets that may come before the driver speaks again.
+    /// During login, how many more packets the server may send before the driver replies.
     turns: u8,
 }
 
 impl Guard {
-    /// Of a connection that was just accepted.
     pub(super) fn new(plain: bool) -> Self {
         Self { plain, turns: TURNS, ..Self::default() }
     }
 
-    /// The driver has spoken: what comes now is the next answer.
+    /// Records that the driver has sent data, so the next bytes begin a new response.
     pub(super) fn asked(&mut self) {
         (self.answered, self.turns) = (0, TURNS);
     }
 
-    /// Whether these bytes may go to the driver; otherwise why not. `logged_in`: they answer statements.
+    /// Checks bytes from the server, and returns the reason if they must not reach the driver. `logged_in` is
+    /// set once they are responses to statements.
     pub(super) fn pass(&mut self, bytes: &[u8], logged_in: bool) -> Result<(), String> {
         self.answered = self.answered.saturating_add(bytes.len() as u64);
         if self.answered > ANSWER_BYTES_MAX {
-            return Err(format!("an answer longer than {} MiB", ANSWER_BYTES_MAX >> 20));
+            return Err(format!("a response longer than {} MiB", ANSWER_BYTES_MAX >> 20));
         }
         if self.plain { self.packets(bytes, logged_in) } else { Ok(()) }
     }
@@ -85,14 +89,14 @@ impl Guard {
         Ok(())
     }
 
-    /// Logging in, the sides take turns. What came too early would lie there as the answer to the first statement, and
-    /// nobody has looked at it as one.
+    /// Enforces that the server and the driver alternate during login. An early packet would stay in the
+    /// buffer and be read as the response to the first statement, without having been checked as one.
     fn turn(&mut self) -> Result<(), String> {
         self.turns = match (self.turns, self.seen.get(4..)) {
             // An error may come at any time, and ends the connection.
             (turns, Some([0xff, ..])) => turns,
-            (0, _) => return Err("more than was asked for during the login".to_owned()),
-            // `caching_sha2_password` knows the password: OK follows.
+            (0, _) => return Err("an unexpected extra packet during the login".to_owned()),
+            // The fast authentication of `caching_sha2_password` succeeded, and an OK packet follows.
             (turns, Some([0x01, 0x03])) => turns - 1,
             _ => 0,
         };
@@ -106,11 +110,12 @@ impl Guard {
     }
 }
 
-/// Looks at the beginning of a packet, header and all.
-fn check(seen: &[u8], logged_in: bool) -> Result<(), String> {
-    let (header, payload) = seen.split_at(seen.len().min(4));
+/// Checks the start of a packet, including its header.
+fn check(prefix: &[u8], logged_in: bool) -> Result<(), String> {
+    let (header, payload) = prefix.split_at(prefix.len().min(4));
     match (logged_in, payload) {
-        // A number of eight bytes. The end of a result set begins with the same byte and is shorter.
+        // An eight-byte column count. The packet that ends a result set starts with the same byte but is
+        // shorter.
         (true, [0xfe, number @ ..]) if number.len() == 8 => {
             let columns = number.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
             match columns > COLUMNS_MAX {
@@ -127,7 +132,8 @@ fn check(seen: &[u8], logged_in: bool) -> Result<(), String> {
 fn parsec(factor: u8) -> Result<(), String> {
     match factor > PARSEC_FACTOR_MAX {
         true => Err(format!(
-            "a login by `parsec` with 1024 << {factor} rounds; at most 1024 << {PARSEC_FACTOR_MAX} are made"
+            "a `parsec` login challenge with 1024 << {factor} rounds; the limit is 1024 << \
+             {PARSEC_FACTOR_MAX}"
         )),
         false => Ok(()),
     }
@@ -144,7 +150,7 @@ mod tests {
         bytes
     }
 
-    /// The same, however the bytes are cut.
+    /// Passes the bytes through a guard, and asserts that the result does not depend on how they are split.
     fn told(bytes: &[u8], logged_in: bool) -> Result<(), String> {
         let whole = |step: usize| {
             let mut guard = Guard::new(true);
@@ -164,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_end_the_driver_is_not_passed_on() {
+    fn input_that_would_crash_the_driver_is_rejected() {
         let row = packet(b"\x03abc");
         for count in [4_097, 1 << 32, 1 << 58, u64::MAX] {
             let bytes = [row.clone(), columns(count)].concat();
@@ -180,9 +186,9 @@ mod tests {
         assert_eq!(told(&packet(&salt), false), Ok(()));
     }
 
-    /// What comes with the end of the login would be taken for the answer to the first statement.
+    /// A packet sent together with the end of the login would be read as the response to the first statement.
     #[test]
-    fn an_answer_before_the_question_is_not_passed_on() {
+    fn a_response_before_its_request_is_rejected() {
         let (greeting, ok, content) =
             (packet(b"\x0a9.7.4\0abcdefgh"), packet(b"\0\0\0\x02\0\0\0"), packet(&[1, 3]));
         let denied = packet(b"\xff\x15\x04#28000x");
@@ -204,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_answers_pass() {
+    fn ordinary_responses_pass() {
         let mut bytes = Vec::new();
         for payload in [
             &[0x02][..],
@@ -220,7 +226,7 @@ mod tests {
         assert_eq!(told(&bytes, true), Ok(()));
         let mut guard = Guard::new(true);
         let full = [&[0xff, 0xff, 0xff, 1][..], &vec![b'x'; FULL], &[0, 0, 0, 2], &row_after()].concat();
-        assert_eq!(guard.pass(&full, true), Ok(()), "an empty packet ends one that is full");
+        assert_eq!(guard.pass(&full, true), Ok(()), "an empty packet may end a full one");
     }
 
     fn row_after() -> Vec<u8> {
@@ -228,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_an_end() {
+    fn the_response_size_is_limited() {
         let mut guard = Guard::new(false);
         let much = vec![0; ANSWER_BYTES_MAX as usize];
         assert_eq!(guard.pass(&much, true), Ok(()));

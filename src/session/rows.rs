@@ -1,4 +1,4 @@
-//! Result sets as texts under one spelling of column names, and the few literals that go into statements.
+//! Result sets with text values and normalized column names, and helpers that quote values for statements.
 
 use mysql_async::{Column, Value};
 
@@ -7,19 +7,19 @@ use crate::model::{
     words::{redact_passwords, tame},
 };
 
-/// One result set of a text query. Column names are in one spelling for all versions: lower case, `source` for
-/// `master`, `replica` for `slave`.
+/// One result set of a text query. Column names are normalized across versions: lower case, with `source` for
+/// `master` and `replica` for `slave`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ResultSet {
     columns: Vec<String>,
     rows: Vec<Vec<Option<String>>>,
 }
 
-/// The common spelling of a column name.
+/// Normalizes a column or variable name.
 pub(crate) fn spelling(name: &str) -> String {
     let mut name = name.to_ascii_lowercase();
     for (old, new) in [("master", "source"), ("slave", "replica")] {
-        // Each probe has a hundred names: to look is cheaper than to copy.
+        // A probe has about a hundred names, and searching is cheaper than copying each.
         if name.contains(old) {
             name = name.replace(old, new);
         }
@@ -28,7 +28,7 @@ pub(crate) fn spelling(name: &str) -> String {
 }
 
 impl ResultSet {
-    /// A result set from its parts, names as the server spells them.
+    /// Creates a result set from column names as the server spells them.
     pub fn new(columns: Vec<String>, rows: Vec<Vec<Option<String>>>) -> Self {
         Self { columns: columns.iter().map(|name| spelling(name)).collect(), rows }
     }
@@ -39,18 +39,17 @@ impl ResultSet {
         Self { columns, rows }
     }
 
-    /// Its rows.
     pub fn rows(&self) -> impl Iterator<Item = Row<'_>> {
         self.rows.iter().map(|values| Row { columns: &self.columns, values })
     }
 
-    /// Its first row.
     pub fn first(&self) -> Option<Row<'_>> {
         self.rows().next()
     }
 }
 
-/// The text protocol sends texts; numbers come only where a driver made them.
+/// Converts a value to text. The text protocol sends only strings, so other types can come only from the
+/// driver.
 fn text(value: Value) -> Option<String> {
     match value {
         Value::NULL => None,
@@ -70,18 +69,19 @@ pub struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// The value under `name` (common spelling); `None` for NULL and for a column that is not there.
+    /// Returns the value of the column with this normalized name, or `None` if it is NULL or the column does
+    /// not exist.
     pub fn get(&self, name: &str) -> Option<&'a str> {
         let at = self.columns.iter().position(|column| column == name)?;
         self.values.get(at)?.as_deref()
     }
 
-    /// All values, in the order of the columns.
+    /// Returns all values in column order.
     pub fn values(&self) -> &'a [Option<String>] {
         self.values
     }
 
-    /// The value of a row of one column, whatever that is called.
+    /// Returns the value of a single-column row, whatever the column's name.
     pub fn only(&self) -> Option<&'a str> {
         match self.values {
             [value] => value.as_deref(),
@@ -89,27 +89,27 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// The value under `name`, with an empty text taken as nothing.
+    /// Returns the trimmed value of a column, or `None` if it is empty.
     pub fn filled(&self, name: &str) -> Option<&'a str> {
         self.get(name).map(str::trim).filter(|text| !text.is_empty())
     }
 
-    /// The same as words of a server: at most `most` characters that steer nothing.
-    pub fn words(&self, name: &str, most: usize) -> String {
-        self.get(name).map(|text| tame(text, most)).unwrap_or_default()
+    /// Returns the value of a column, sanitized and limited to `max_chars` characters.
+    pub fn words(&self, name: &str, max_chars: usize) -> String {
+        self.get(name).map(|text| tame(text, max_chars)).unwrap_or_default()
     }
 
     /// Returns a statement, or a message that may quote one, as [`Self::words`] does but without passwords.
-    pub fn redacted(&self, name: &str, most: usize) -> String {
-        self.get(name).map(|text| tame(&redact_passwords(text), most)).unwrap_or_default()
+    pub fn redacted(&self, name: &str, max_chars: usize) -> String {
+        self.get(name).map(|text| tame(&redact_passwords(text), max_chars)).unwrap_or_default()
     }
 
-    /// A number; `None` where there is none.
+    /// Parses the value of a column as a number.
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
         self.get(name)?.trim().parse().ok()
     }
 
-    /// A switch: `1`, `ON`, `YES`, or `0`, `OFF`, `NO`.
+    /// Parses the value of a column as a boolean: `1`, `ON`, `YES`, `TRUE`, or `0`, `OFF`, `NO`, `FALSE`.
     pub fn switch(&self, name: &str) -> Option<bool> {
         switch(self.get(name)?)
     }
@@ -123,7 +123,7 @@ pub(super) fn switch(text: &str) -> Option<bool> {
     }
 }
 
-/// A text as an SQL literal. Sessions run with an empty `sql_mode`, so a backslash escapes.
+/// Quotes a text as an SQL literal. Sessions run with an empty `sql_mode`, so backslash escapes work.
 pub(crate) fn literal(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('\'');
@@ -139,7 +139,7 @@ pub(crate) fn literal(text: &str) -> String {
     quoted
 }
 
-/// An SQL condition that is true on that server and no other.
+/// Returns an SQL condition that is true only on the server with this identity.
 pub(crate) fn identity_condition(identity: &Identity) -> String {
     let mut condition = format!("@@server_id={}", identity.server_id);
     if let Some(uuid) = &identity.server_uuid {
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_and_new_column_names_are_one() {
+    fn old_column_names_are_normalized() {
         let set = ResultSet::new(
             vec!["Slave_IO_Running".into(), "Master_Host".into(), "Seconds_Behind_Master".into()],
             vec![vec![Some("Yes".into()), Some("db1".into()), None]],
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_literal_cannot_be_left() {
+    fn literals_escape_quotes_and_backslashes() {
         assert_eq!(literal("a'b\\c"), r"'a\'b\\c'");
         assert_eq!(literal(r"\'; DROP"), r"'\\\'; DROP'");
     }

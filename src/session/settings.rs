@@ -1,11 +1,13 @@
-//! What a session sets for itself, so that no server-wide default changes what our statements mean.
+//! Session settings that keep server-wide defaults from changing the meaning of Quorate's statements.
 
 use super::SessionOptions;
 use crate::model::server::{Flavor, Version};
 
-/// One statement, sent before the first of ours in its round trip. `init_connect` has run by then, so it cannot undo this.
+/// Returns the `SET SESSION` statement that is sent with a session's first query. `init_connect` has already
+/// run by then, so it cannot override these settings.
 ///
-/// None of our statements waits for a lock for ever (the default of `lock_wait_timeout` is a year on MySQL and a day on MariaDB).
+/// The statement also limits lock waits, because `lock_wait_timeout` defaults to a year on MySQL and a day on
+/// MariaDB.
 pub(super) fn settings(flavor: Flavor, version: &Version, options: &SessionOptions) -> String {
     let lock = options.lock_wait_s.max(1);
     let mut all: Vec<String> = ALL.map(str::to_owned).into();
@@ -17,25 +19,28 @@ pub(super) fn settings(flavor: Flavor, version: &Version, options: &SessionOptio
 
 const ALL: [&str; 12] = [
     "sql_mode=''",
-    // Without it the row that proves a new primary is never committed, and an open transaction keeps `read_only` from being set (1192).
+    // Without autocommit, the test write on a new primary is never committed, and the open transaction blocks
+    // setting `read_only` (1192).
     "autocommit=1",
-    // Behind a COMMIT another transaction, or the end of the session.
+    // Other values make COMMIT start a new transaction or close the session.
     "completion_type=0",
-    // `max_join_size` would refuse a look at the process list. Set after it: changing it switches big selects off.
+    // `max_join_size` could reject a query of the process list. Setting that variable turns big selects off,
+    // so this must come after it.
     "sql_big_selects=1",
     "sql_select_limit=18446744073709551615",
     "sql_safe_updates=0",
     "sql_auto_is_null=0",
-    // What a grant names is quoted.
+    // Makes `SHOW GRANTS` quote the names in its output.
     "sql_quote_show_create=1",
     "time_zone='+00:00'",
-    // Where the server ignores what its clients ask for in the handshake.
+    // The server may be configured to ignore the character set that clients request in the handshake.
     "character_set_client=utf8mb4, character_set_results=utf8mb4",
     "collation_connection=utf8mb4_general_ci",
     "wait_timeout=28800, net_read_timeout=30, net_write_timeout=60",
 ];
 
-/// What the flavours call differently. MariaDB 11.1 took over MySQL's names and deprecates its own.
+/// Returns the settings whose names differ between flavors. MariaDB 11.1 adopted MySQL's names and deprecated
+/// its own.
 fn own(flavor: Flavor, version: &Version) -> [&'static str; 3] {
     match flavor {
         Flavor::MySql => {

@@ -1,4 +1,4 @@
-//! What a server wrote and when, read from its binlogs as a replica would read them.
+//! Finds transactions in a server's binlogs, by reading them over the replication protocol.
 
 use std::time::Duration;
 
@@ -17,16 +17,16 @@ use crate::model::{
     written::Written,
 };
 
-/// A replica of this number is registered while the binlog is read; servers in use have smaller ones.
+/// The base of the `server_id` under which the reader registers as a replica. Real servers use smaller ids.
 const AS_SERVER: u32 = 4_294_900_000;
-/// Most transactions that are told.
+/// The maximum number of transactions that are returned.
 const TOLD_MAX: usize = 100;
-/// Longest beginning of a statement.
+/// How many characters of a statement are kept.
 const STATEMENT_MAX: usize = 200;
-/// Older binlogs than so many are not looked through where the server cannot find a transaction by its name (MariaDB).
+/// How many of the newest binlogs are searched on MariaDB, which cannot locate a transaction by its GTID.
 const FILES_MAX: usize = 5;
 
-/// Events, as both flavours number them.
+/// Binlog event type codes.
 const QUERY: u8 = 2;
 const ROTATE: u8 = 4;
 const TABLE_MAP: u8 = 19;
@@ -35,24 +35,26 @@ const TAGGED_GTID: u8 = 42;
 const MARIADB_GTID: u8 = 162;
 
 impl Session {
-    /// The transactions of `wanted` that its binlogs hold. `executed`: what it has in all; a MySQL server sends only the others.
+    /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's
+    /// whole GTID set; it lets a MySQL server skip all other transactions.
     pub async fn trail(
         mut self,
         executed: &GtidSet,
         wanted: &GtidSet,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Vec<Written>, SessionError> {
-        let until = Instant::now() + within;
-        let files = self.binlog_files(within).await;
+        let deadline = Instant::now() + timeout;
+        let files = self.binlog_files(timeout).await;
         let (file, files) = match self.flavor() {
             Flavor::MySql => (String::new(), files.unwrap_or_default()),
             Flavor::MariaDb => {
                 let files = files?;
-                (self.first_file(&files, wanted, within).await?, files)
+                (self.first_file(&files, wanted, timeout).await?, files)
             }
         };
         let mut binlog = file.clone();
-        // Each reader has a number of its own: a server drops whom it takes for one that came back.
+        // Each reader needs its own id, because a server disconnects a replica when another one connects with
+        // the same id.
         let number = AS_SERVER + self.id().unwrap_or_default() % 60_000;
         let Some(conn) = self.conn.take() else {
             return Err(SessionError::Closed("by this node".to_owned()));
@@ -63,10 +65,10 @@ impl Session {
             Flavor::MySql => request.with_gtid().with_gtid_set(sids(&executed.subtract(wanted))),
             Flavor::MariaDb => request,
         };
-        let silent = |_| SessionError::Silent { awaited: "binlog", after: within };
-        let mut stream = timeout_at(until, conn.get_binlog_stream(request)).await.map_err(silent)??;
+        let timed_out = |_| SessionError::Silent { awaited: "binlog", after: timeout };
+        let mut stream = timeout_at(deadline, conn.get_binlog_stream(request)).await.map_err(timed_out)??;
         let (mut found, mut is_wanted): (Vec<Written>, bool) = (Vec::new(), false);
-        while let Some(event) = timeout_at(until, stream.next()).await.map_err(silent)? {
+        while let Some(event) = timeout_at(deadline, stream.next()).await.map_err(timed_out)? {
             let event = event?;
             let (header, data) = (event.header(), event.data());
             if header.event_type_raw() == ROTATE {
@@ -95,41 +97,41 @@ impl Session {
                 }));
                 continue;
             }
-            let Some(written) = found.last_mut().filter(|_| is_wanted) else { continue };
+            let Some(transaction) = found.last_mut().filter(|_| is_wanted) else { continue };
             match header.event_type_raw() {
-                TABLE_MAP => written.tables.extend(table(data)),
-                QUERY => take_query(written, data),
+                TABLE_MAP => transaction.tables.extend(table(data)),
+                QUERY => take_query(transaction, data),
                 _ => {}
             }
         }
-        // The server ends what it sends; whatever is left of the connection is cut.
+        // The session cannot be used after a binlog dump.
         self.end.cut();
         Ok(found)
     }
 
     /// Returns the names of the binlogs, oldest first.
-    async fn binlog_files(&mut self, within: Duration) -> Result<Vec<String>, SessionError> {
-        let sets = self.run("SHOW BINARY LOGS", within).await?;
+    async fn binlog_files(&mut self, timeout: Duration) -> Result<Vec<String>, SessionError> {
+        let sets = self.run("SHOW BINARY LOGS", timeout).await?;
         let rows = sets.first().map(|set| set.rows().collect::<Vec<_>>()).unwrap_or_default();
         Ok(rows.iter().filter_map(|row| row.get("log_name").map(str::to_owned)).collect())
     }
 
-    /// The newest binlog before which the server had nothing of it.
+    /// Returns the newest binlog that starts before all transactions of `wanted`.
     async fn first_file(
         &mut self,
         files: &[String],
         wanted: &GtidSet,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<String, SessionError> {
-        // Else it would hide the names from an old replica.
-        self.run("SET @mariadb_slave_capability=4", within).await?;
+        // Without this, the server treats the reader as an old replica and omits the GTIDs.
+        self.run("SET @mariadb_slave_capability=4", timeout).await?;
         let mut last = String::new();
         for file in files.iter().rev().take(FILES_MAX).cloned() {
             let sets =
-                self.run(&format!("SELECT BINLOG_GTID_POS({},4) AS place", literal(&file)), within).await?;
-            let place = sets.first().and_then(|set| Some(set.first()?.get("place")?.to_owned()));
+                self.run(&format!("SELECT BINLOG_GTID_POS({},4) AS place", literal(&file)), timeout).await?;
+            let position = sets.first().and_then(|set| Some(set.first()?.get("place")?.to_owned()));
             last = file;
-            let before = GtidSet::parse(Flavor::MariaDb, &place.unwrap_or_default());
+            let before = GtidSet::parse(Flavor::MariaDb, &position.unwrap_or_default());
             if before.is_ok_and(|before| wanted.subtract(&before) == *wanted) {
                 break;
             }
@@ -138,28 +140,29 @@ impl Session {
     }
 }
 
-/// Thread, time it took, length of the database's name, error, length of what describes it; then that, the name, a zero and the
-/// statement.
-fn take_query(written: &mut Written, data: &[u8]) {
+/// Records the connection and statement of a query event. Its layout is: thread id, execution time, length of
+/// the database name, error code, length of the status variables; then the status variables, the database
+/// name, a zero and the statement.
+fn take_query(transaction: &mut Written, data: &[u8]) {
     let (Some(thread), Some(database), Some(status)) = (number(data, 0, 4), data.get(8), number(data, 11, 2))
     else {
         return;
     };
-    written.connection = u32::try_from(thread).ok();
+    transaction.connection = u32::try_from(thread).ok();
     let begins = 13 + status as usize + usize::from(*database) + 1;
     let statement = String::from_utf8_lossy(data.get(begins..).unwrap_or_default()).into_owned();
-    if !matches!(statement.as_str(), "BEGIN" | "COMMIT") && written.statement.is_empty() {
-        written.statement = tame(&redact_passwords(&statement), STATEMENT_MAX);
+    if !matches!(statement.as_str(), "BEGIN" | "COMMIT") && transaction.statement.is_empty() {
+        transaction.statement = tame(&redact_passwords(&statement), STATEMENT_MAX);
     }
 }
 
-/// A number of `bytes` bytes, the lowest first.
+/// Reads a little-endian number of `bytes` bytes.
 fn number(data: &[u8], at: usize, bytes: usize) -> Option<u64> {
     let bytes = data.get(at..at + bytes)?;
     Some(bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
 }
 
-/// The name of the transaction that begins with this event, if one does.
+/// Returns the GTID of the transaction that starts with this event, if it is a GTID event.
 fn named(event: u8, server_id: u32, data: &[u8]) -> Option<String> {
     match event {
         GTID => {
@@ -179,14 +182,15 @@ fn tagged_gtid(event: &Event) -> Result<String, SessionError> {
     Ok(format!("{}:{tag}{}", uuid::Uuid::from_bytes(gtid.sid()), gtid.gno()))
 }
 
-/// Number and flags; then database and table, each with its length before it and a zero behind it.
+/// Returns `database.table` from a table map event. After the table id and flags, each name has a length
+/// prefix and a trailing zero.
 fn table(data: &[u8]) -> Option<String> {
     let text = |at: usize| {
-        let long = usize::from(*data.get(at)?);
-        Some((String::from_utf8_lossy(data.get(at + 1..at + 1 + long)?).into_owned(), at + long + 2))
+        let length = usize::from(*data.get(at)?);
+        Some((String::from_utf8_lossy(data.get(at + 1..at + 1 + length)?).into_owned(), at + length + 2))
     };
-    let (database, behind) = text(8)?;
-    let (table, _) = text(behind)?;
+    let (database, next) = text(8)?;
+    let (table, _) = text(next)?;
     Some(tame(&format!("{database}.{table}"), STATEMENT_MAX))
 }
 
@@ -211,7 +215,7 @@ mod tests {
         let mut map = vec![0; 8];
         map.extend(b"\x03app\0\x02t1\0\x01");
         assert_eq!(table(&map).as_deref(), Some("app.t1"));
-        assert_eq!(table(&map[..12]), None, "cut short");
+        assert_eq!(table(&map[..12]), None, "a truncated event has no table");
         let mut query = vec![43, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 2, 0, 1, 1];
         query.extend(b"app\0FLUSH TABLES");
         let mut written = Written::default();
