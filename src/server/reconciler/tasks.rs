@@ -50,8 +50,8 @@ pub(super) struct Worker {
 }
 
 impl From<Hindered> for Outcome {
-    fn from(hindered: Hindered) -> Self {
-        match hindered {
+    fn from(error: Hindered) -> Self {
+        match error {
             Hindered::Here(_) => Self::Postponed,
             Hindered::There(why) => Self::Failed(why),
         }
@@ -164,12 +164,12 @@ impl Worker {
         let began_ms = self.tools.now_ms();
         let end = match Driver::new(&self.tools, self.term, warrant).step(step.clone(), timeout).await {
             Ok(end) => end,
-            Err(hindered) => return hindered.into(),
+            Err(error) => return error.into(),
         };
         match &step.action {
             Action::KillPredecessors | Action::Tend(Chore::WriteProbe | Chore::Mark { .. }) => {}
             _ if !end.is_done() => {}
-            Action::Tend(chore) => tracing::info!(server = %step.target.address, %end, "{chore}"),
+            Action::Tend(command) => tracing::info!(server = %step.target.address, %end, "{command}"),
             _ => tracing::info!(%step, %end, "a step of the reconciler finished"),
         }
         match then {
