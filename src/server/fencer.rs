@@ -138,7 +138,7 @@ impl Fencer {
                 return tracing::warn!(server = %order.target.address, %why, "this node could not fence the server");
             }
         };
-        tracing::warn!(order = order.id, step = %step, end = %end, "fence attempt finished: {}", order.cause.subject());
+        tracing::warn!(order = order.id, step = %step, end = %end, "fence attempt on {} finished", order.cause.subject());
         if end.is_done() && order.stage == OrderStage::Waiting {
             self.advance(&order).await;
             self.record(&order, &step, &end, began_ms).await;

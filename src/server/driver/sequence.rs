@@ -87,7 +87,7 @@ impl Driver {
             NotDone { why: error.to_string(), may_land: false }
         })?;
         if step.action.changes() {
-            tracing::info!(authorization = %self.warrant, %step, %end, "replication step finished");
+            tracing::info!(authorization = %self.warrant, %step, %end, "step finished");
         }
         if let StepEnd::Done(report) = end {
             return Ok(report);
