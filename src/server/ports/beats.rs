@@ -118,12 +118,7 @@ mod tests {
         assert_eq!(parse(Some("3.7")).unwrap(), Beats::Behind(Some(3)));
         assert_eq!(parse(Some("-1")).unwrap(), Beats::Behind(Some(0)));
         assert_eq!(parse(None).unwrap(), Beats::Behind(None));
-        assert!(
-            parse(Some("`soon`, which is not a number"))
-                .unwrap_err()
-                .to_string()
-                .contains("`soon`, no number")
-        );
+        assert!(parse(Some("soon")).unwrap_err().to_string().contains("`soon`, which is not a number"));
         let table = LagSource::Table("a.b".into());
         let rows = set(&["server_id", "beat_us"], &[Some("7"), Some("-5")]);
         assert_eq!(understood(&table, Some(&rows)).unwrap(), Beats::Of([(7, -5)].into()));

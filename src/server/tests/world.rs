@@ -414,11 +414,7 @@ impl Servers for World {
 
     /// Records the start of a driver, which calls this first.
     fn set_nodes(&self, _nodes: Vec<u64>) {
-        self.note(
-            "a recovery is running",
-            self.running().expect("something is driven"),
-            self.leadership.borrow().term,
-        );
+        self.note("driver", self.running().expect("a recovery is running"), self.leadership.borrow().term);
     }
 
     fn open(&self, _target: &Target, _deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
