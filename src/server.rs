@@ -146,16 +146,16 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         .await
     });
     tracing::info!(node = config.node_id, group = config.group, client = %config.listen.client, "serving");
-    let why = tokio::select! {
-        why = stop_signal() => why,
-        why = raft.stopped() => format!("raft stopped: {why}"),
+    let (why, has_failed) = tokio::select! {
+        signal = stop_signal() => (signal, false),
+        error = raft.stopped() => (format!("raft stopped: {error}"), true),
     };
     tracing::info!(why, "stopping");
     hand_over(&raft).await;
     let _ = stop.send(true);
     let _ = tokio::time::timeout(Duration::from_secs(3), async { (peers.await, clients.await) }).await;
     raft.shutdown().await;
-    match why.starts_with("raft stopped") {
+    match has_failed {
         true => anyhow::bail!(why),
         false => Ok(()),
     }
