@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     pin::pin,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -49,7 +50,6 @@ struct Registry {
     subscribers: Vec<Subscriber>,
     /// Requests that are not confirmed yet, by ticket.
     unconfirmed: BTreeMap<u64, oneshot::Sender<()>>,
-    last_ticket: u64,
 }
 
 #[derive(Debug)]
@@ -82,23 +82,36 @@ impl Proxies {
     }
 
     /// Sends the request to each proxy that knows the cluster by one of these names, and returns the confirmations.
-    fn request(&self, hold: &Hold, names: &BTreeSet<String>) -> Vec<oneshot::Receiver<()>> {
+    fn request(
+        &self,
+        hold: &Hold,
+        names: &BTreeSet<String>,
+        unique_id: impl Fn() -> String,
+    ) -> Vec<oneshot::Receiver<()>> {
         let mut registry = self.lock();
-        let Registry { subscribers, unconfirmed, last_ticket } = &mut *registry;
+        let Registry { subscribers, unconfirmed } = &mut *registry;
         unconfirmed.retain(|_, confirmed| !confirmed.is_closed());
         let mut confirmations = Vec::new();
         for subscriber in
             subscribers.iter().filter(|one| one.clusters.iter().any(|name| names.contains(name)))
         {
-            *last_ticket += 1;
-            if subscriber.requests.try_send((*last_ticket, hold.clone())).is_ok() {
+            let ticket = ticket_from(&unique_id());
+            if subscriber.requests.try_send((ticket, hold.clone())).is_ok() {
                 let (confirmed, confirmation) = oneshot::channel();
-                unconfirmed.insert(*last_ticket, confirmed);
+                unconfirmed.insert(ticket, confirmed);
                 confirmations.push(confirmation);
             }
         }
         confirmations
     }
+}
+
+/// Derives a ticket from a random id. Tickets must be unpredictable, because any viewer may send a
+/// confirmation and could otherwise confirm another proxy's hold by guessing its ticket.
+fn ticket_from(unique_id: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    unique_id.hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Asks the proxies of all nodes to hold their clients, if the recovery is a switchover that is about to fence.
@@ -133,6 +146,34 @@ pub async fn hold_here(tools: &Tools, hold: &Hold) -> bool {
         let addresses = cluster.members.values().map(|member| member.address.to_string());
         addresses.chain(cluster.alias.clone()).chain([cluster.id.0.clone()]).collect()
     });
-    let confirmations = tools.proxies.request(hold, &names);
+    let confirmations = tools.proxies.request(hold, &names, || tools.ports.host.unique());
     confirmations.is_empty() || tools.within(CONFIRM_WITHIN, join_all(confirmations)).await.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_hold_is_confirmed_only_by_its_own_ticket() {
+        let proxies = Proxies::default();
+        let mut first = proxies.subscribe(vec!["shop".into()]);
+        let mut second = proxies.subscribe(vec!["shop".into()]);
+        let hold = Hold { cluster: ClusterId("c".into()), recovery: 7, expires_in_ms: 1_000 };
+        let ids = Cell::new(0);
+        let unique_id = || format!("id {}", ids.replace(ids.get() + 1));
+        let mut confirmations = proxies.request(&hold, &["shop".to_owned()].into(), unique_id);
+        let (own, other) = (first.try_recv().unwrap().0, second.try_recv().unwrap().0);
+
+        for guess in [0, 1, 2, own.wrapping_sub(1), own, own.wrapping_add(1)] {
+            proxies.confirm(guess);
+        }
+        assert!(confirmations[0].try_recv().is_ok());
+        assert!(confirmations[1].try_recv().is_err(), "a guessed ticket confirmed the other proxy's hold");
+
+        proxies.confirm(other);
+        assert!(confirmations[1].try_recv().is_ok());
+    }
 }
