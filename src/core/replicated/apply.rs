@@ -1,4 +1,10 @@
-//! `apply`: one command on the state. Total and deterministic: it reads no clock, and no command panics in any state.
+//! Applies one command to the state. `apply` is total and deterministic: it reads no clock, and no command
+//! panics in any state.
+//!
+//! The sentences that `apply` stores may be reworded between versions, because the state hash leaves them
+//! out. The number and the kinds of the events that a command records must not change, because sink cursors
+//! refer to them. Two kinds of text do affect decisions and must stay as they are: the `operation ID` prefix
+//! of an operation's events, and the reasons in `Durability::Unprotected`, which are compared.
 
 mod cluster_policy;
 mod decisions;
@@ -29,10 +35,11 @@ use crate::{
 };
 use members::Adoption;
 
-/// What applying one command needs at hand.
+/// The log entry that is being applied.
 pub(super) struct Context<'a> {
     pub index: u64,
     pub command: &'a Command,
+    /// The number of events that this entry has recorded so far.
     part: u32,
 }
 
@@ -40,7 +47,7 @@ impl State {
     /// Applies the command of log entry `index`.
     pub fn apply(&mut self, index: u64, command: &Command) -> Outcome {
         let log_time_before = self.log_time_ms;
-        // P10: log time never goes back, whatever a proposer stamps.
+        // P10: log time never decreases, whatever time the proposer put in the command.
         self.log_time_ms = self.log_time_ms.max(command.at_ms);
         if let Some(outcome) = command.request_id.as_ref().and_then(|id| self.requests.get(id))
             && !planted(Mistake::RequestIdNotDeduplicated)
@@ -62,8 +69,8 @@ impl State {
     fn change(&mut self, context: &mut Context<'_>) -> Result<Done, Refusal> {
         match &context.command.change {
             Change::AdoptCluster { cluster, alias, flavor, primary, members, durability } => {
-                let wish = Adoption { alias, flavor: *flavor, primary, members, durability };
-                self.adopt_cluster(context, cluster, &wish)
+                let adoption = Adoption { alias, flavor: *flavor, primary, members, durability };
+                self.adopt_cluster(context, cluster, &adoption)
             }
             Change::UpdateMembers { cluster, generation, members, why } => {
                 self.update_members(context, cluster, *generation, members, why)
@@ -140,7 +147,7 @@ impl State {
             Change::ObserveRecoveries { cluster, why } => {
                 self.observe_recoveries(context, cluster.as_ref(), why)
             }
-            Change::RecordObservation(seen) => self.record_observation(context, seen),
+            Change::RecordObservation(failure) => self.record_observation(context, failure),
             Change::EndObservation { observation, primary, what } => {
                 self.end_observation(context, *observation, primary.as_ref(), what)
             }
@@ -197,18 +204,18 @@ impl State {
         }
     }
 
-    /// What is over by log time goes.
+    /// Removes everything that has expired in log time.
     fn expire(&mut self, context: &mut Context<'_>) {
         let now = self.log_time_ms;
-        let over: Vec<(u64, ClusterId)> = self
+        let expired: Vec<(u64, ClusterId)> = self
             .blocks
             .values()
             .filter(|b| b.lifted.is_none() && b.until_ms <= now)
             .map(|b| (b.recovery, b.cluster.clone()))
             .collect();
-        for (recovery, cluster) in over {
+        for (recovery, cluster) in expired {
             self.blocks.remove(&recovery);
-            let text = format!("the block of recovery {recovery} is over");
+            let text = format!("the cooldown after recovery {recovery} has expired");
             self.audit(context, EventKind::Unblocked, Some(&cluster), None, Some(recovery), text);
         }
         self.downtimes.retain(|_, pause| pause.until_ms > now);
@@ -221,7 +228,7 @@ impl State {
         self.starts.retain(|start| start.saturating_add(window) > now);
     }
 
-    /// Keeps the histories within policy.
+    /// Trims the audit log and the other histories to the limits in policy.
     fn trim(&mut self) {
         while self.audit.len() as u64 > self.policy.audit_keep {
             self.audit.pop_front();
@@ -270,7 +277,7 @@ impl State {
     }
 }
 
-/// What a change that took effect has to tell.
+/// The result of a change that took effect.
 #[derive(Debug, Default)]
 struct Done {
     id: Option<u64>,
