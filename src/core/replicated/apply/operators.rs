@@ -222,7 +222,7 @@ impl State {
             cluster.generation += 1;
         }
         let text = match changes.as_str() {
-            "" => format!("policy version {}: nothing differs", self.policy_version),
+            "" => format!("policy version {}: no changes", self.policy_version),
             _ => format!("policy version {}: {changes}", self.policy_version),
         };
         self.audit(context, EventKind::Policy, None, None, None, text);
