@@ -1,5 +1,6 @@
-//! Facts to problems: two tables of rows, one row per problem code, judged by each node over its own observations.
-//! `rows` is about the primary, and alone says what is a failure; `members` is about any server.
+//! Turns probe results into problems. Each node evaluates two tables, with one row per problem code, on its
+//! own observations. `rows` covers the primary and is the only source of verdicts; `members` covers every
+//! server.
 
 pub mod ailing;
 pub mod checks;
@@ -25,22 +26,22 @@ use serde::{Deserialize, Serialize};
 pub use self::code::Code;
 use crate::model::server::{ClusterId, ServerId};
 
-/// Class of a problem: what kind of repair it needs. Highest first.
+/// The kind of repair that a problem needs, most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Class {
     /// A new primary is needed.
     Primary,
-    /// A source in the middle must be replaced.
+    /// The replicas of an intermediate source must be moved.
     Intermediate,
-    /// Roles, read-only, semi-sync on servers that live.
+    /// A role, read-only or semi-sync setting of a running server is wrong.
     Settings,
-    /// Nothing to repair: shown only.
+    /// The problem is only reported.
     None,
 }
 
 impl Class {
-    /// Its stable name.
+    /// Returns the stable name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Primary => "primary",
@@ -57,110 +58,109 @@ impl fmt::Display for Class {
     }
 }
 
-/// How loudly it is shown.
+/// The severity of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// Writes are refused or lost.
     Critical,
-    /// A repair would not work, or something is degraded.
+    /// Something is degraded, or a failover would not work.
     Warning,
-    /// Worth knowing.
+    /// No action is needed.
     Info,
 }
 
-/// What is done about a problem. Total: every code names one.
+/// The automatic action for a problem code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Repair {
-    /// Replace the primary.
+    /// Fail over to a new primary.
     ReplacePrimary,
-    /// A standing order brings the server to its place.
+    /// A rejoin task fences the server and points it at the primary.
     StandingOrder,
-    /// Its replicas get another source.
+    /// Move the server's replicas to another source.
     MoveReplicas,
-    /// As many replicas acknowledge its commits as these wait for, where policy says so.
+    /// Match the number of semi-sync replicas to what commits wait for, if policy allows.
     AdjustAckers,
-    /// It takes writes again, where policy says so.
+    /// Make the primary writable again, if policy allows.
     OpenPrimary,
     /// The reconciler restores the desired state.
     RestoreDesiredState,
-    /// Nothing automatic; people are told.
+    /// The problem is only reported.
     Nothing,
 }
 
-/// What a replica's receiver says about its source.
+/// What a replica's IO thread shows about its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaSign {
-    /// It has heard from the source after the source fell silent to this node, or the source answers.
+    /// The source responds to this node, or the replica has received from it since it stopped responding.
     Connected,
-    /// It lost the source: receiver broken by a connection error, or silent for more than two heartbeat periods.
+    /// The replica lost its source: the IO thread has a connection error, or has received nothing for more
+    /// than two heartbeat periods.
     Lost,
-    /// Its receiver was stopped by someone, follows another server, or broke long before: says nothing.
+    /// There is no evidence: the IO thread was stopped, uses another source, or broke long before.
     Stopped,
-    /// It claims to be connected, but nothing proves it (long heartbeat, no traffic).
+    /// The replica reports a connection, but neither traffic nor a heartbeat confirms it.
     Unproven,
-    /// This node cannot reach the replica, or its facts are stale.
+    /// This node cannot reach the replica, or its probe result is stale.
     Unreachable,
 }
 
-/// How the primary appeared to the node.
+/// What a node's own probes show about the primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PrimarySign {
-    /// Connection refused, or server shutting down.
+    /// The primary refuses connections or is shutting down.
     Gone {
-        /// What was seen, in words.
+        /// A description of the failure.
         how: String,
     },
-    /// No answer of any kind since the last one.
+    /// The primary does not respond at all.
     Silent {
-        /// Milliseconds since its last answer.
+        /// Milliseconds since its last response.
         for_ms: u64,
     },
-    /// The primary answers, but its commits do not complete. Only sent from feature level 8 on.
+    /// The primary responds, but its commits do not complete. Only sent from feature level 8 on.
     CannotCommit {
         /// Milliseconds since the commits stalled.
         for_ms: u64,
     },
 }
 
-/// Why a node gives its verdict; goes into the log.
+/// The evidence for a node's verdict. It is stored in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
-    /// The primary as seen by this node.
     pub primary: PrimarySign,
-    /// Each replica's sign.
     pub replicas: Vec<(ServerId, ReplicaSign)>,
-    /// Hard: refused or shutting down, and every reachable replica lost it, at least one.
+    /// Whether the evidence is hard: the primary refuses connections or is shutting down, at least one
+    /// replica is reachable, and all reachable replicas have lost it.
     pub hard: bool,
-    /// Whether an urgent round of this node ended without any answer (needed where the evidence is soft).
+    /// Whether this node's urgent probe round ended without a response from the primary. Soft evidence counts
+    /// only then.
     pub urgent_round_done: bool,
-    /// Only the restart of a receiver could tell whether the primary lives: it is silent, and every replica that claims to
-    /// be connected has a heartbeat too long to prove it.
+    /// Whether only a canary check can show if the primary is alive: it does not respond, and every replica
+    /// that reports a connection has a heartbeat period too long to confirm that.
     #[serde(default)]
     pub needs_witness: bool,
-    /// One sentence for people.
+    /// A human-readable summary.
     pub text: String,
 }
 
-/// A node's word on a cluster: names a failure, or says that there is none, or that it is blind.
+/// One node's assessment of a cluster's primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Who says so.
     pub node: u64,
-    /// The incarnation of that node's data directory.
+    /// The incarnation of the node's data directory.
     pub incarnation: String,
-    /// Counts this node's verdicts since it started; never goes back within an incarnation (seeded from the log).
+    /// The node's verdict counter. It is seeded from the log after a restart, so it never decreases within an
+    /// incarnation.
     pub sequence: u64,
-    /// About which cluster.
     pub cluster: ClusterId,
-    /// At which primary epoch.
+    /// The primary epoch.
     pub epoch: u64,
-    /// About which server.
+    /// The primary.
     pub subject: ServerId,
-    /// What is said.
     pub finding: Finding,
 }
 
@@ -168,26 +168,19 @@ pub struct Verdict {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Finding {
-    /// All well, as far as an automatic repair goes.
+    /// The node sees no failure of the primary.
     Healthy,
-    /// This node can judge nothing now; counts for nobody.
+    /// The node lacks the probe results to decide. The verdict does not count as a vote.
     Blind {
         /// Why.
         why: String,
     },
-    /// A failure.
-    Failure {
-        /// Class.
-        class: Class,
-        /// Code.
-        code: Code,
-        /// Evidence.
-        evidence: Evidence,
-    },
+    /// The node sees a problem with the primary.
+    Failure { class: Class, code: Code, evidence: Evidence },
 }
 
 impl Verdict {
-    /// The failure named, if one is.
+    /// Returns the failure that the verdict reports, if any.
     pub fn failure(&self) -> Option<(Class, Code, &Evidence)> {
         match &self.finding {
             Finding::Failure { class, code, evidence } => Some((*class, *code, evidence)),
@@ -195,7 +188,7 @@ impl Verdict {
         }
     }
 
-    /// Short text: the code, `healthy` or `blind`.
+    /// Returns the stable short name: the problem code, `healthy` or `blind`.
     pub fn label(&self) -> String {
         match &self.finding {
             Finding::Healthy => "healthy".into(),

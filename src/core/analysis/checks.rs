@@ -1,5 +1,6 @@
-//! What a failover will rest on, looked at while nothing is wrong. One list: `check` shows all that it finds, `problems` and `plan`
-//! those findings that have a code (`analysis::members::access`), and a discovery refuses what lacks a grant.
+//! Checks the prerequisites of a failover while the cluster is healthy. `quorate check` shows all findings.
+//! `problems` and `plan` show those that have a problem code (`analysis::members::access`). A discovery is
+//! refused if a grant is missing.
 
 pub mod grants;
 mod limits;
@@ -14,43 +15,42 @@ use crate::{
     model::{access::Access, facts::ServerFacts, server::Flavor},
 };
 
-/// One thing that is not as a failover needs it.
+/// One unmet prerequisite of a failover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// Which check found it.
     pub check: Check,
-    /// What is wrong, in a sentence without the server's name.
+    /// A description that does not include the server's name.
     pub what: String,
-    /// The statement or line that mends it; it can be pasted.
+    /// The statement or configuration line that fixes it.
     pub mend: String,
 }
 
-/// What is looked at. Each has one function that finds.
+/// A category of prerequisites.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Check {
-    /// Grants of Quorate's own account, for every step.
+    /// The grants that Quorate's own account needs.
     Grants,
-    /// The account that replicas are given.
+    /// The account that replicas use.
     ReplicationAccount,
     /// Encryption of replication channels.
     ReplicationTls,
-    /// What moves replicas by itself.
+    /// Other mechanisms that can change a replica's source.
     Movers,
-    /// How soon a replica tells that its source is silent.
+    /// The heartbeat period, which limits how soon a replica notices an unresponsive source.
     Heartbeat,
-    /// How long a receiver takes a silent connection for a living one.
+    /// The network timeout of the IO thread.
     Timeouts,
-    /// Whether a server keeps over a power failure what it acknowledged.
+    /// Whether acknowledged writes survive a power failure or a failover.
     Durability,
-    /// Replicas that do not hold all.
+    /// Replication filters.
     Filters,
-    /// GTID, binary logs, the address it reports.
+    /// GTID and binary log settings.
     Logging,
-    /// Clocks of servers and nodes.
+    /// The clocks of servers and nodes.
     Clocks,
-    /// Disks of the nodes.
+    /// The disks of the nodes.
     Disks,
-    /// Ways between nodes and servers.
+    /// Connectivity between nodes and servers.
     Ports,
 }
 
@@ -71,7 +71,7 @@ impl Check {
         Self::Disks,
     ];
 
-    /// Its stable name.
+    /// Returns the stable name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Grants => "grants",
@@ -89,7 +89,7 @@ impl Check {
         }
     }
 
-    /// What it finds on a server. Those of nodes find nothing there.
+    /// Runs the check on a server. The checks that concern nodes return nothing.
     pub fn look(self, server: &Server<'_>) -> Vec<Finding> {
         let found = match self {
             Self::Grants => server
@@ -114,7 +114,7 @@ impl Check {
             Self::Clocks => settings::clock(server),
             Self::Disks | Self::Ports => Vec::new(),
         };
-        found.into_iter().map(|(what, mend)| Finding { check: self, what, mend }).collect()
+        found.into_iter().map(|(what, fix)| Finding { check: self, what, mend: fix }).collect()
     }
 }
 
@@ -124,22 +124,24 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What is wrong, and what mends it.
+/// Pairs of a description and its fix.
 type Found = Vec<(String, String)>;
 
-/// Why a planned change would fail half-way if it made a server the primary or took that from it: there is time to mend it first.
+/// Returns why a switchover would fail midway if it promoted or demoted this server, so that it can be fixed
+/// first.
 pub fn would_fail(access: &Access, becomes_primary: bool) -> Vec<String> {
-    let followers = match becomes_primary && access.turns_replicas_away() {
+    let replica_logins = match becomes_primary && access.turns_replicas_away() {
         true => replication::account(access),
         false => Vec::new(),
     };
-    // An event whose definer has READ ONLY ADMIN writes on behind MariaDB's read_only, and only who sees it can stop it.
+    // On MariaDB an event whose definer has READ ONLY ADMIN keeps writing despite read_only. Quorate can only
+    // stop events that it may see.
     let events = match !becomes_primary && access.flavor == Flavor::MariaDb {
         true => grants::for_events(access),
         false => Vec::new(),
     };
-    let found = grants::missing(access).into_iter().chain(followers).chain(events);
-    found.map(|(what, mend)| format!("{what}: {mend}")).collect()
+    let found = grants::missing(access).into_iter().chain(replica_logins).chain(events);
+    found.map(|(what, fix)| format!("{what}: {fix}")).collect()
 }
 
 /// Finds a replica that cannot be promoted until an operator has confirmed it. `lost` returns what it held before and lacks now.
@@ -149,7 +151,7 @@ pub fn unconfirmed(server: &Server<'_>, lost: impl Fn(&ServerFacts) -> Option<St
         MemberState::Changed { what } => format!("its identity changed ({what})"),
         MemberState::Quarantined { why, .. } => format!("it is quarantined ({why})"),
         _ if facts.executed != facts.in_hand() => return None,
-        _ => format!("it held {} before and does not now", lost(facts)?),
+        _ => format!("it has lost transactions that it had before ({})", lost(facts)?),
     };
     let mend = format!(
         "restore it from a backup if its data is in doubt, then run `quorate confirm {}`",
@@ -158,7 +160,7 @@ pub fn unconfirmed(server: &Server<'_>, lost: impl Fn(&ServerFacts) -> Option<St
     Some(Finding { check: Check::Logging, what: format!("it cannot be promoted: {why}"), mend })
 }
 
-/// All that is found on a server.
+/// Runs all checks on a server.
 pub fn of_server(server: &Server<'_>) -> Vec<Finding> {
     Check::ALL.into_iter().flat_map(|check| check.look(server)).collect()
 }

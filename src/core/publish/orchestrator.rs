@@ -1,5 +1,5 @@
-//! An event by the names that orchestrator gave its hooks: `ORC_*` in the environment, `{placeholders}` in arguments and
-//! templates. Scripts written for it go on working.
+//! Exposes an event under the names that orchestrator gives its hooks: `ORC_*` environment variables, and
+//! `{placeholders}` in arguments and templates. Existing orchestrator scripts keep working.
 
 use super::{Event, pre_hooks::Occasion, with_cluster_name};
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// Placeholder and variable of each value; an empty one does not exist.
+/// The placeholder and the environment variable of each value. An empty name means that there is no variable.
 const NAMES: [(&str, &str); 31] = [
     ("failureType", "ORC_FAILURE_TYPE"),
     ("instanceType", "ORC_INSTANCE_TYPE"),
@@ -45,13 +45,13 @@ const NAMES: [(&str, &str); 31] = [
     ("successorPort", "ORC_SUCCESSOR_PORT"),
     ("successorBinlogCoordinates", "ORC_SUCCESSOR_BINLOG_COORDINATES"),
     ("successorAlias", "ORC_SUCCESSOR_ALIAS"),
-    // Quorate's own.
+    // These three are Quorate's additions.
     ("event", "QUORATE_EVENT"),
     ("key", "QUORATE_KEY"),
     ("text", "QUORATE_TEXT"),
 ];
 
-/// Bytes of one value: what the system lets a variable have is not much more than ten times that, and sets of transactions grow.
+/// The maximum size of one value in bytes. GTID sets can be large, and Linux limits a variable to 128 KiB.
 const VALUE_MAX: usize = 10_000;
 
 /// The values of one event, by placeholder.
@@ -59,7 +59,7 @@ const VALUE_MAX: usize = 10_000;
 pub struct Names(Vec<(&'static str, String)>);
 
 impl Names {
-    /// Of an entry of the audit trail.
+    /// Returns the values for an audit entry.
     pub fn of(state: &State, entry: &AuditEntry) -> Self {
         let mut names = Self::default();
         names.set("event", entry.kind.name());
@@ -122,6 +122,7 @@ impl Names {
     }
 
     fn of_detection(&mut self, cluster: &Cluster, entry: &AuditEntry) {
+        // The text of a detection event starts with the problem's code.
         let name = entry.text.split(':').next().unwrap_or_default();
         let code = Code::ALL.iter().copied().find(|code| code.to_string() == name);
         let is_failed = |member: &&Member| entry.server == Some(member.address.to_string());
@@ -207,12 +208,13 @@ impl Names {
         let address = |server| cluster.and_then(|c| c.members.get(server)).map(|m| m.address.to_string());
         let lost: Vec<String> =
             recovery.left_behind.iter().filter_map(|(server, _)| address(server)).collect();
-        // Those that followed the old primary, whoever they follow by now.
+        // These are the old primary's replicas at the start of the recovery, whatever their source is now.
         let replicas: Vec<String> = recovery.revoked.iter().map(|r| r.target.address.to_string()).collect();
         self.of_replicas(&replicas, &lost);
         if let Some(decision) = recovery.decision.as_ref().filter(|_| serves) {
             self.of_successor(state, &decision.candidate.server, &decision.candidate.address.to_string());
-            // Quorate knows no coordinates: the transactions that it began with.
+            // Quorate does not track binlog coordinates, so this is the GTID set that the new primary started
+            // with.
             self.set("successorBinlogCoordinates", &decision.must_hold);
         }
     }
@@ -230,12 +232,12 @@ impl Names {
         self.0.push((name, value));
     }
 
-    /// Told by the node at that host.
+    /// Sets the host name of the node that runs the hook.
     pub fn on(&mut self, host: &str) {
         self.set("orchestratorHost", host);
     }
 
-    /// Variables for a program.
+    /// Returns the environment variables for a hook.
     pub fn environment(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let variable = |name: &str| NAMES.iter().find(|(n, _)| *n == name).map(|(_, variable)| *variable);
         self.0.iter().filter_map(move |(name, value)| {
@@ -250,20 +252,20 @@ impl Names {
         NAMES.iter().any(|(known, _)| *known == name).then_some(value)
     }
 
-    /// The text with its placeholders replaced, each by what `written` makes of its value. One that this event has no value for
-    /// becomes nothing; braces around anything else stay.
-    pub fn fill(&self, text: &str, written: impl Fn(&str) -> String) -> String {
+    /// Replaces the placeholders in `text`, passing each value through `escape`. A placeholder that has no
+    /// value for this event becomes empty. Braces around an unknown name are kept.
+    pub fn fill(&self, text: &str, escape: impl Fn(&str) -> String) -> String {
         let (mut filled, mut rest) = (String::new(), text);
-        while let Some((before, behind)) = rest.split_once('{') {
+        while let Some((before, after_brace)) = rest.split_once('{') {
             filled.push_str(before);
-            match behind.split_once('}').and_then(|(name, after)| Some((self.value(name)?, after))) {
+            match after_brace.split_once('}').and_then(|(name, after)| Some((self.value(name)?, after))) {
                 Some((value, after)) => {
-                    filled.push_str(&written(value));
+                    filled.push_str(&escape(value));
                     rest = after;
                 }
                 None => {
                     filled.push('{');
-                    rest = behind;
+                    rest = after_brace;
                 }
             }
         }
@@ -271,7 +273,7 @@ impl Names {
     }
 }
 
-/// orchestrator's word for a problem.
+/// Returns orchestrator's name for a problem.
 fn failure_type(code: Code) -> String {
     code.to_string().replace("Primary", "Master").replace("IntermediateSource", "IntermediateMaster")
 }

@@ -65,7 +65,7 @@ impl Occasion {
         Self { kind: ChangeKind::Detection, ..self.clone() }
     }
 
-    /// Returns the address of its server.
+    /// Returns the address of the affected server.
     pub fn address(&self, cluster: &Cluster) -> Option<String> {
         Some(cluster.members.get(self.server.as_ref()?)?.address.to_string())
     }
@@ -81,7 +81,7 @@ impl Occasion {
         }
     }
 
-    /// Returns the input of its hooks.
+    /// Returns the notification that the hooks receive.
     pub fn input(&self, state: &State, cluster: &Cluster, wall_ms: u64) -> Next {
         let kind = match self.kind {
             ChangeKind::Failover | ChangeKind::Forced => "before_failover",

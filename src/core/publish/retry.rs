@@ -1,35 +1,33 @@
-//! When a sink that did not take an event is told again, and when a person is told.
+//! Decides when a failed delivery is retried, and when it becomes a problem for operators.
 
 use crate::model::sinks::Sink;
 
-/// The first pause; it doubles.
+/// The first retry delay. It doubles with each attempt.
 const FIRST_MS: u64 = 1_000;
-/// The longest.
 const LONGEST_MS: u64 = 60_000;
-/// An event that is not taken for so long is a problem.
+/// A delivery that has failed for this long is reported as a problem.
 pub const PROBLEM_MS: u64 = 5_000;
 
-/// What is done after an attempt that failed.
+/// The action after a failed delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Told again after a pause, milliseconds.
+    /// Retry after a delay.
     Again {
-        /// The pause.
         pause_ms: u64,
-        /// Whether it is a problem by now.
+        /// Whether the failure has lasted long enough to be reported.
         problem: bool,
     },
-    /// The next one's turn.
+    /// Abandon the event and continue with the next one.
     GiveUp,
 }
 
-/// After so many attempts, the first of which began so long ago.
+/// Returns the action after `attempts` failures, the first of which started `for_ms` ago.
 pub fn after(sink: &Sink, attempts: u32, for_ms: u64) -> Verdict {
     if for_ms >= sink.give_up_after_ms {
         return Verdict::GiveUp;
     }
     let doubled = FIRST_MS << attempts.saturating_sub(1).min(16);
-    // The last attempt is made when its time ends, not long after.
+    // Shorten the last delay, so that the final attempt is made at the deadline.
     let pause_ms = doubled.min(LONGEST_MS).min(sink.give_up_after_ms - for_ms);
     Verdict::Again { pause_ms, problem: for_ms >= PROBLEM_MS }
 }
@@ -39,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_and_end() {
+    fn retry_delays_double_until_the_deadline() {
         let sink: Sink =
             serde_json::from_str(r#"{"to": {"command": "x"}, "give_up_after_ms": 100000}"#).unwrap();
         let (mut now, mut pauses) = (0, Vec::new());

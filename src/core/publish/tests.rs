@@ -1,4 +1,4 @@
-//! What is told of a change of the primary, and by which names.
+//! Tests of the event payload, the hook variables and the selection of events.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::{
     model::{gtid::GtidSet, server::Flavor},
 };
 
-/// `db1` of three died, `db2` took its place.
+/// Returns the state and the event after a failover from `db1` to `db2` in a cluster of three.
 fn published() -> (State, AuditEntry) {
     let mut state = State::default();
     let mut cluster = samples::cluster(Flavor::MySql, 3);
@@ -20,7 +20,7 @@ fn published() -> (State, AuditEntry) {
         code: Some(crate::core::analysis::Code::DeadPrimaryAndSomeReplicas),
         phase: Phase::Published,
         revoked: vec![revoked(2), revoked(3)],
-        left_behind: vec![(samples::id(3), "it is away".into())],
+        left_behind: vec![(samples::id(3), "unreachable".into())],
         decision: Some(Decision {
             candidate: target(2),
             channel: String::new(),
@@ -53,7 +53,7 @@ fn published() -> (State, AuditEntry) {
 }
 
 #[test]
-fn an_event_says_who_was_and_who_is_the_primary() {
+fn an_event_names_the_old_and_the_new_primary() {
     let (state, entry) = published();
     let event = serde_json::to_value(Event::of(&state, &entry)).unwrap();
     let expected = serde_json::json!({
@@ -68,7 +68,7 @@ fn an_event_says_who_was_and_who_is_the_primary() {
 }
 
 #[test]
-fn scripts_of_orchestrator_find_what_they_know() {
+fn hooks_get_orchestrators_variables_and_placeholders() {
     let (state, entry) = published();
     let names = Names::of(&state, &entry);
     let environment: BTreeMap<&str, &str> = names.environment().collect();
@@ -90,20 +90,20 @@ fn scripts_of_orchestrator_find_what_they_know() {
     }
     let plain = |value: &str| value.to_owned();
     assert_eq!(names.fill("{failedHost}->{successorHost} {x} {", plain), "db1->db2 {x} {");
-    // Text stays text: a value that looks like a placeholder is none.
+    // Braces that do not enclose a known name, such as those of JSON, are kept.
     let quoted = |value: &str| format!("<{value}>");
     assert_eq!(names.fill(r#"{"a": "{slaveHosts}"}"#, quoted), r#"{"a": "<db2:3306,db3:3306>"}"#);
 }
 
 #[test]
-fn kinds_that_there_are_none_of_are_named() {
+fn an_unknown_event_kind_is_refused_with_a_suggestion() {
     let sink = |kind: &str| {
         let sink = serde_json::json!({"to": {"command": "x"}, "events": [kind]});
         BTreeMap::from([("pager".to_owned(), serde_json::from_value::<Sink>(sink).unwrap())])
     };
     assert_eq!(check(&sink("recovery_ended")), Ok(()));
-    let said = check(&sink("publishd")).unwrap_err();
-    assert!(said.contains("`publishd` for `pager`") && said.contains("published"), "{said}");
+    let message = check(&sink("publishd")).unwrap_err();
+    assert!(message.contains("`publishd` for sink `pager`") && message.contains("published"), "{message}");
 }
 
 fn sink(json: serde_json::Value) -> Sink {

@@ -41,7 +41,7 @@ fn event_kind(sink: &str, event: &str) -> Result<EventKind, String> {
         let near = near(event, EventKind::all().map(EventKind::name));
         let hint =
             if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
-        format!("policy key `sinks` names events `{event}` for `{sink}`, which there are none of{hint}")
+        format!("policy key `sinks`: unknown event kind `{event}` for sink `{sink}`{hint}")
     })
 }
 

@@ -1,20 +1,20 @@
-//! The grants that the steps of a failover need, by flavour. What the README lists stands here; a live test takes each away.
+//! The grants that a failover needs, by flavour. The README lists the same grants, and a live test revokes
+//! each in turn.
 
 use crate::{
     core::analysis::{checks::Found, members::server::Server},
     model::{access::Access, grants::Grants, policy::ScheduledEvents, routine::EventStatus, server::Flavor},
 };
 
-/// Schema in which Quorate writes.
+/// The schema in which Quorate writes.
 const SCHEMA: &str = "quorate";
 
-/// A privilege, and the step that is refused without it.
+/// A privilege, and the step that needs it.
 struct Need {
-    /// As it is granted.
     privilege: &'static str,
-    /// Older ones that include it.
+    /// Older privileges that include this one.
     or: &'static [&'static str],
-    /// `None`: on everything.
+    /// `None` for a global privilege.
     schema: Option<&'static str>,
     step: &'static str,
 }
@@ -23,37 +23,39 @@ const fn global(privilege: &'static str, or: &'static [&'static str], step: &'st
     Need { privilege, or, schema: None, step }
 }
 
-// Tried on MySQL 9.7, MariaDB 10.11 and MariaDB 11.8. [`super_includes`] says on which versions SUPER still counts.
+// Tested on MySQL 9.7, MariaDB 10.11 and MariaDB 11.8. [`super_includes`] says on which versions SUPER still
+// counts.
 const MYSQL: &[Need] = &[
-    global("REPLICATION CLIENT", &["SUPER"], "reading the state of replication"),
+    global("REPLICATION CLIENT", &["SUPER"], "reading the replication status"),
     global("REPLICATION SLAVE", &[], "finding replicas"),
-    global("PROCESS", &[], "seeing sessions that hold writes up"),
+    global("PROCESS", &[], "finding sessions that block writes"),
     global("RELOAD", &[], "detaching a new primary from its old source"),
-    global("REPLICATION_SLAVE_ADMIN", &["SUPER"], "stopping and pointing replicas"),
-    global("SYSTEM_VARIABLES_ADMIN", &["SUPER"], "fencing the old primary and opening the new one"),
-    global("CONNECTION_ADMIN", &["SUPER"], "fencing the old primary, ending its sessions"),
+    global("REPLICATION_SLAVE_ADMIN", &["SUPER"], "stopping and repointing replicas"),
+    global("SYSTEM_VARIABLES_ADMIN", &["SUPER"], "switching read_only on and off"),
+    global("CONNECTION_ADMIN", &["SUPER"], "fencing the old primary and killing its sessions"),
     Need {
         privilege: "SELECT",
         or: &[],
         schema: Some("performance_schema"),
-        step: "reading heartbeats of replicas",
+        step: "reading the replicas' heartbeats",
     },
 ];
 const MARIADB: &[Need] = &[
-    global("SLAVE MONITOR", &["SUPER"], "reading the state of replication"),
-    global("BINLOG MONITOR", &["REPLICATION CLIENT", "SUPER"], "reading positions"),
-    global("PROCESS", &[], "seeing sessions that hold writes up"),
+    global("SLAVE MONITOR", &["SUPER"], "reading the replication status"),
+    global("BINLOG MONITOR", &["REPLICATION CLIENT", "SUPER"], "reading binlog positions"),
+    global("PROCESS", &[], "finding sessions that block writes"),
     global("RELOAD", &[], "detaching a new primary from its old source"),
     global("REPLICATION MASTER ADMIN", &[], "finding replicas, switching semi-sync"),
-    global("REPLICATION SLAVE ADMIN", &["SUPER"], "stopping and pointing replicas"),
-    global("READ_ONLY ADMIN", &["SUPER"], "fencing the old primary and opening the new one"),
-    global("CONNECTION ADMIN", &["SUPER"], "ending sessions of the old primary"),
+    global("REPLICATION SLAVE ADMIN", &["SUPER"], "stopping and repointing replicas"),
+    global("READ_ONLY ADMIN", &["SUPER"], "switching read_only on and off"),
+    global("CONNECTION ADMIN", &["SUPER"], "killing the old primary's sessions"),
 ];
 
-/// On the schema of Quorate's own. One of these says that the rest is there, too, or not: it is granted whole.
+/// The privileges that are checked on Quorate's own schema. They stand in for the rest, because the schema is
+/// granted with `ALL`.
 const OWN: [&str; 4] = ["CREATE", "INSERT", "UPDATE", "SELECT"];
 
-/// Without one of these a server can be neither detached from its source nor opened.
+/// The privileges that are needed to detach a server from its source and make it writable.
 const OPENS: [&str; 6] = [
     "RELOAD",
     "REPLICATION_SLAVE_ADMIN",
@@ -63,11 +65,12 @@ const OPENS: [&str; 6] = [
     "READ_ONLY ADMIN",
 ];
 
-/// A promotion is certain to fail without these: the receiver cannot be stopped, or the server cannot be made writable.
+/// A promotion is certain to fail without these: the IO thread cannot be stopped, or the server cannot be
+/// made writable.
 const ESSENTIAL: [&str; 4] =
     ["REPLICATION_SLAVE_ADMIN", "REPLICATION SLAVE ADMIN", "SYSTEM_VARIABLES_ADMIN", "READ_ONLY ADMIN"];
 
-/// Why that server could not be made a primary for want of a grant.
+/// Returns the missing grants that a promotion of this server uses, with the statement that grants them.
 pub fn hinder(access: &Access) -> Option<String> {
     lacking_among(access, &OPENS)
 }
@@ -82,7 +85,7 @@ fn lacking_among(access: &Access, privileges: &[&str]) -> Option<String> {
         lacking(access).iter().map(|need| need.privilege).filter(|name| privileges.contains(name)).collect();
     let names = lacking.join(", ");
     let account = &access.account;
-    (!lacking.is_empty()).then(|| format!("{account} lacks {names} there: GRANT {names} ON *.* TO {account}"))
+    (!lacking.is_empty()).then(|| format!("{account} lacks {names} on it: GRANT {names} ON *.* TO {account}"))
 }
 
 /// Returns whether SUPER stands in for `privilege` on this server. MariaDB took READ_ONLY ADMIN out of SUPER in 10.11, and all other
@@ -109,7 +112,8 @@ fn lacking(access: &Access) -> Vec<&'static Need> {
     needs.iter().filter(|need| !has(need)).collect()
 }
 
-/// What is missing, with one statement for all of it that is granted alike. An account whose grants are not known lacks nothing.
+/// Returns the missing grants, with one statement for each scope. Returns nothing if the account's grants are
+/// unknown.
 pub fn missing(access: &Access) -> Found {
     let Some(grants) = &access.grants else { return Vec::new() };
     let lacking = lacking(access);
@@ -120,31 +124,34 @@ pub fn missing(access: &Access) -> Found {
         let steps: Vec<String> =
             server_wide.iter().map(|need| format!("{} ({})", need.privilege, need.step)).collect();
         let names: Vec<&str> = server_wide.iter().map(|need| need.privilege).collect();
-        let mend = format!("GRANT {} ON *.* TO {account}", names.join(", "));
-        found.push((format!("{account} lacks {}", steps.join(", ")), mend));
+        let fix = format!("GRANT {} ON *.* TO {account}", names.join(", "));
+        found.push((format!("{account} lacks {}", steps.join(", ")), fix));
     }
     for need in lacking {
         if let Some(schema) = need.schema {
-            let mend = format!("GRANT {} ON {schema}.* TO {account}", need.privilege);
-            found.push((format!("{account} lacks {} on {schema} ({})", need.privilege, need.step), mend));
+            let fix = format!("GRANT {} ON {schema}.* TO {account}", need.privilege);
+            found.push((format!("{account} lacks {} on {schema} ({})", need.privilege, need.step), fix));
         }
     }
     if !OWN.iter().all(|privilege| grants.has_on(SCHEMA, privilege)) {
         let what =
-            format!("{account} may not write in the schema {SCHEMA} (proving a new primary by a write)");
+            format!("{account} cannot write to schema {SCHEMA} (verifying a new primary with a test write)");
         found.push((what, format!("GRANT ALL ON {SCHEMA}.* TO {account}")));
     }
     found
 }
 
-/// What is missing to let scheduled events run on the next primary: a failover goes without, and they would run nowhere.
+/// Returns the grants that are missing to move scheduled events to the next primary. A failover proceeds
+/// without them, but the events then stop running.
 pub fn for_events(access: &Access) -> Found {
     let Some(grants) = access.grants.as_ref().filter(|_| access.has_events) else { return Vec::new() };
-    let (needs, fate): (&[&str], _) = match access.flavor {
-        Flavor::MySql if access.version.at_least((8, 2, 0)) => (&["EVENT", "SET_ANY_DEFINER"], "run nowhere"),
-        Flavor::MySql => (&["EVENT", "SET_USER_ID"], "run nowhere"),
-        // Where its definer has READ ONLY ADMIN.
-        Flavor::MariaDb => (&["EVENT", "SET USER", "BINLOG ADMIN"], "write on here, or run nowhere,"),
+    let (needs, consequence): (&[&str], _) = match access.flavor {
+        Flavor::MySql if access.version.at_least((8, 2, 0)) => {
+            (&["EVENT", "SET_ANY_DEFINER"], "stop running")
+        }
+        Flavor::MySql => (&["EVENT", "SET_USER_ID"], "stop running"),
+        // An event keeps writing if its definer has READ ONLY ADMIN.
+        Flavor::MariaDb => (&["EVENT", "SET USER", "BINLOG ADMIN"], "keep writing here or stop running"),
     };
     let by_super = |need: &str| need != "EVENT" && grants.has("SUPER") && super_includes(access, need);
     let lacking: Vec<&str> =
@@ -154,7 +161,8 @@ pub fn for_events(access: &Access) -> Found {
     }
     let (names, account) = (lacking.join(", "), &access.account);
     let what = format!(
-        "scheduled events run here, and would {fate} after a change of the primary: {account} lacks {names}"
+        "the scheduled events of this server would {consequence} after a failover or switchover: {account} \
+         lacks {names}"
     );
     vec![(what, format!("GRANT {names} ON *.* TO {account}"))]
 }
@@ -219,7 +227,7 @@ mod tests {
         }
     }
 
-    /// As the README grants them, and as both flavours show them.
+    /// The README's grants, as `SHOW GRANTS` prints them.
     const README_MYSQL: [&str; 4] = [
         "GRANT RELOAD, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO `quorate`@`%`",
         "GRANT CONNECTION_ADMIN,REPLICATION_SLAVE_ADMIN,SYSTEM_VARIABLES_ADMIN ON *.* TO `quorate`@`%`",
@@ -233,18 +241,19 @@ mod tests {
     ];
 
     #[test]
-    fn the_grants_of_the_readme_suffice_and_each_that_is_missing_is_named() {
+    fn the_readme_grants_suffice_and_each_missing_one_is_reported() {
         for (flavor, lines) in [(Flavor::MySql, &README_MYSQL[..]), (Flavor::MariaDb, &README_MARIADB[..])] {
             assert_eq!(missing(&access(flavor, lines)), vec![], "{flavor}");
             let needs = if flavor == Flavor::MySql { MYSQL } else { MARIADB };
             for need in needs {
                 let without: Vec<String> =
                     lines.iter().map(|line| line.replacen(need.privilege, "USAGE", 1)).collect();
-                // `SELECT` stands in no other line; `REPLICATION SLAVE` is the beginning of another one on MariaDB.
+                // Only the first match in a line is replaced, because `REPLICATION SLAVE` is a prefix of
+                // another MariaDB privilege.
                 let without: Vec<&str> = without.iter().map(String::as_str).collect();
                 let found = missing(&access(flavor, &without));
                 assert!(
-                    found.iter().any(|(_, mend)| mend.contains(need.privilege)),
+                    found.iter().any(|(_, fix)| fix.contains(need.privilege)),
                     "{}: {found:?}",
                     need.privilege
                 );
@@ -253,12 +262,12 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_missing_server_wide_is_one_statement() {
+    fn missing_global_grants_are_combined_into_one_statement() {
         let found =
             missing(&access(Flavor::MySql, &["GRANT PROCESS, REPLICATION CLIENT ON *.* TO `quorate`@`%`"]));
-        let mends: Vec<&str> = found.iter().map(|(_, mend)| mend.as_str()).collect();
+        let fixes: Vec<&str> = found.iter().map(|(_, fix)| fix.as_str()).collect();
         assert_eq!(
-            mends,
+            fixes,
             [
                 "GRANT REPLICATION SLAVE, RELOAD, REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN ON *.* TO \
                  'quorate'@'%'",
@@ -269,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_all_lacks_nothing_and_what_is_not_known_is_no_finding() {
+    fn all_privileges_and_unknown_grants_give_no_finding() {
         for flavor in [Flavor::MySql, Flavor::MariaDb] {
             assert_eq!(
                 missing(&access(flavor, &["GRANT ALL PRIVILEGES ON *.* TO `root`@`localhost`"])),
@@ -322,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn events_need_more_where_there_are_any() {
+    fn scheduled_events_need_extra_grants() {
         for (flavor, lines, rest) in [
             (Flavor::MySql, &README_MYSQL[..], "GRANT EVENT, SET_ANY_DEFINER ON *.* TO `quorate`@`%`"),
             (
@@ -332,7 +341,7 @@ mod tests {
             ),
         ] {
             let account = access(flavor, lines);
-            assert_eq!(for_events(&account), vec![], "{flavor}: there are none");
+            assert_eq!(for_events(&account), vec![], "{flavor}: no events");
             let found = for_events(&Access { has_events: true, ..account });
             assert_eq!(found[0].1.replace('\'', "`"), rest, "{flavor}");
             let granted = Access { has_events: true, ..access(flavor, &[lines, &[rest]].concat()) };
