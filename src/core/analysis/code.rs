@@ -1,13 +1,14 @@
-//! The problem codes: one row, one runbook and one table of scenarios each.
+//! The problem codes. Each has one table row, one runbook and one scenario file.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The type and the list of all from one place, so that neither lacks a code.
+/// Defines the enum and the list of all codes together, so that they cannot differ.
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Problem codes. Those of `rows::ROWS`, and those that a repair rests on, stand in the log: a new one of them needs a feature level.
+        /// A problem code. The codes in `rows::ROWS` and those that start a repair are stored in the log, so
+        /// adding one of them needs a feature level.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Code {
             $($(#[$doc])* $name,)*
@@ -22,141 +23,141 @@ macro_rules! codes {
 
 codes! {
     // ---- The primary: `rows`.
-    /// Primary dead, every replica reachable and all of them lost it.
+    /// The primary is dead. All replicas are reachable, and none receives from it.
     DeadPrimary,
-    /// Primary dead, some replicas unreachable too, those reached lost it.
+    /// The primary is dead. Some replicas are unreachable, and the others have lost their connection to it.
     DeadPrimaryAndSomeReplicas,
-    /// Neither the primary nor any of its replicas answers.
+    /// Neither the primary nor any of its replicas responds.
     DeadPrimaryAndReplicas,
-    /// Primary dead and it has no replicas.
+    /// The primary is dead and has no replicas.
     DeadPrimaryWithoutReplicas,
-    /// This node cannot reach the primary, but replicas receive from it: no action.
+    /// This node cannot reach the primary, but there is no proof that it is dead.
     UnreachablePrimary,
-    /// This node cannot reach the primary; replicas claim to receive but all lag.
+    /// This node cannot reach the primary. The replicas report a connection, but all of them lag.
     UnreachablePrimaryWithLaggingReplicas,
-    /// Primary answers, no replica replicates from it.
+    /// The primary responds, but no replica replicates from it.
     AllPrimaryReplicasNotReplicating,
-    /// Primary answers "too many connections" or answers late: overload is not death.
+    /// The primary has too many connections or responds slowly. Overload does not count as a failure.
     SaturatedPrimary,
-    /// Primary greets and then does not answer.
+    /// The primary sends its handshake and then stops responding.
     StalledPrimary,
-    /// Primary was silent for a moment shorter than a verdict, or is so now.
+    /// The primary is or recently was unresponsive, too briefly for a verdict.
     PausedPrimary,
-    /// Primary refuses writes though nobody asked it to.
+    /// The primary is unexpectedly read-only.
     ReadOnlyPrimary,
-    /// Primary answers and has no replicas.
+    /// The primary responds and has no replicas.
     PrimaryWithoutReplicas,
-    /// This node cannot log in or lacks a grant: it is blind there, the server is not dead.
+    /// The primary is alive, but this node cannot log in or lacks a grant.
     LoginFailed,
-    /// Another server answers at the primary's address.
+    /// A different server responds at the primary's address.
     PrimaryIdentityChanged,
-    /// A replica that runs lacks transactions that it wrote itself.
+    /// A running replica lacks transactions that it wrote itself.
     ReplicaLostItsOwn,
-    /// The primary answers queries, but its commits do not complete.
+    /// The primary responds to queries, but its commits do not complete.
     PrimaryCannotCommit,
 
-    // ---- Whether a server answers: `members::presence`.
-    /// This node has no result of a server yet.
+    // ---- Reachability: `members::reachability`.
+    /// This node has no recent probe result for the server.
     UnseenServer,
-    /// A replica that has replicas does not answer, and none of them receives from it.
+    /// An intermediate source does not respond, and none of its replicas receives from it.
     DeadIntermediateSource,
-    /// A replica does not answer.
+    /// A replica does not respond.
     UnreachableReplica,
-    /// A replica has no connection left.
+    /// A replica has too many connections.
     SaturatedReplica,
     /// This node cannot log in to a replica.
     ReplicaLoginFailed,
-    /// A replica that has replicas does not answer, and none of them does.
+    /// Neither an intermediate source nor any of its replicas responds.
     DeadIntermediateSourceAndReplicas,
-    /// A replica that has replicas does not answer this node, and they receive from it.
+    /// This node cannot reach an intermediate source, but its replicas receive from it.
     UnreachableIntermediateSource,
-    /// A replica that has replicas answers, and none of them replicates from it.
+    /// An intermediate source responds, but none of its replicas replicates from it.
     UnfollowedSource,
-    /// The co-primary does not answer, and nobody receives from it.
+    /// The co-primary does not respond, and no server receives from it.
     DeadCoPrimary,
-    /// The co-primary does not answer this node, and others receive from it.
+    /// This node cannot reach the co-primary, but other servers receive from it.
     UnreachableCoPrimary,
 
     // ---- Semi-sync of the primary: `members::semi_sync`.
-    /// Commits wait for acknowledgements that nobody is there to give.
+    /// Commits are blocked because too few replicas acknowledge them.
     LockedSemiSyncPrimary,
-    /// Fewer replicas are there to acknowledge than a commit waits for.
+    /// Fewer semi-sync replicas are connected than a commit waits for.
     PrimaryWithTooFewAckers,
-    /// More replicas acknowledge than a commit waits for, and policy wants just as many.
+    /// More replicas acknowledge than a commit waits for, and policy requires an exact number.
     PrimaryWithTooManyAckers,
-    /// The semi-sync source is switched on and not in effect.
+    /// Semi-sync is enabled but has fallen back to asynchronous replication.
     SemiSyncFellBack,
     /// The primary's semi-sync settings differ from the desired state.
     PrimarySemiSyncDrift,
     /// A replica's semi-sync setting differs from the desired state.
     ReplicaSemiSyncDrift,
-    /// A replica has the source side of semi-sync enabled, so its applier waits for acknowledgements.
+    /// A replica has the source side of semi-sync enabled, so its SQL thread waits for acknowledgements.
     ReplicaWaitsForAcks,
     /// The primary counts more semi-sync replicas than are known.
     UnknownSemiSyncReplica,
 
-    // ---- Whether it is set aside: `members::aside`.
-    /// What it holds does not fit the cluster.
+    // ---- Members that are out of service: `members::out_of_service`.
+    /// The server's data has diverged from the primary's.
     QuarantinedServer,
-    /// Replaced as primary, and not back in service.
+    /// A former primary has not rejoined yet.
     ReplacedPrimary,
 
-    // ---- Whether it replicates: `members::replication`.
-    /// Receiver or applier of a replica stopped with an error.
+    // ---- Replication: `members::replication`.
+    /// The IO or SQL thread of a replica stopped with an error.
     BrokenReplica,
-    /// Receiver or applier of a replica stopped without an error, or it has neither.
+    /// The IO or SQL thread of a replica is stopped without an error, or the replica has no source.
     StoppedReplica,
     /// A replica is too far behind.
     LaggingReplica,
     /// A replica reports that replication runs, but it receives or applies nothing.
     StalledReplica,
 
-    // ---- Whether the cluster could lose its primary: `members::promotion`.
-    /// No single primary is on record.
+    // ---- Readiness for a failover: `members::promotion`.
+    /// The cluster has no recorded primary.
     UnclearPrimary,
     /// None of the replicas could be promoted.
     NobodyToPromote,
 
-    // ---- How the replicas of a server suit it and each other: `members::unlike`.
+    // ---- Compatibility among replicas: `members::compatibility`.
     /// No replica of the primary logs what it applies.
     NoLoggingReplicas,
     /// No replica of the primary replicates by GTID.
     NoReplicaByGtid,
     /// Replicas of the primary log in different formats.
     DifferentBinlogFormats,
-    /// Replicas of the primary are of different series.
+    /// Replicas of the primary run different major versions.
     DifferentSeries,
-    /// A server and its replicas do not agree on GTIDs.
+    /// A server and its replicas differ in `gtid_mode`.
     DifferentGtidModes,
 
-    // ---- What a failover will use there: `members::access`.
+    // ---- Grants and accounts: `members::access`.
     /// Quorate's own account lacks a grant that a failover needs.
     MissingGrant,
-    /// A server refuses the account that replicas are given.
+    /// A server rejects the replication account.
     ReplicationAccountRefused,
-    /// Something besides Quorate moves replicas.
+    /// Something other than Quorate can change a replica's source.
     MovedByOthers,
 
-    // ---- Roles and what was written: `members::roles`.
-    /// A server that is not the primary takes clients' writes.
+    // ---- Roles and errant transactions: `members::roles`.
+    /// A server other than the primary is writable.
     WritableReplica,
-    /// A replica holds transactions that the primary lacks.
+    /// A replica has transactions that the primary lacks.
     ErrantReplica,
-    /// The last change of the primary left a replica behind.
+    /// The last failover or switchover did not point a replica at the new primary.
     LeftBehindReplica,
     /// The primary does not replicate from its co-primary.
     BrokenPair,
 
-    // ---- Who it is: `members::identity`.
-    /// Another server answers at a replica's address.
+    // ---- Identity and ownership: `members::identity`.
+    /// A different server responds at a replica's address.
     ChangedReplica,
-    /// Another group of nodes has marked the primary's data as in its care.
+    /// The primary has the ownership marker of another Quorate group.
     AnotherGroupsCluster,
-    /// A member of Group Replication or Galera: its own group replaces it.
+    /// The server belongs to Group Replication or Galera, which handles its failure.
     MemberOfServerGroup,
 
-    // ---- Who is told: `members::told`.
-    /// A sink does not take what happened.
+    // ---- Notifications: `members::sinks`.
+    /// Events cannot be delivered to a sink.
     FailingSink,
 
     // ---- Scheduled events: `members::events`.
@@ -165,7 +166,7 @@ codes! {
 }
 
 impl Code {
-    /// The code of that name.
+    /// Returns the code with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|code| code.to_string() == name)
     }

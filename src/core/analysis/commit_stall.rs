@@ -1,4 +1,4 @@
-//! Detects a primary that answers queries while its commits do not complete.
+//! Detects a primary that responds to queries while its commits do not complete.
 //!
 //! The evidence is a session that stays in its commit from probe to probe while the server's GTID position stands still.
 
@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use super::{derive::Derived, members::server::span};
 use crate::model::commits::{CommitQueue, CommittingSession};
 
-/// The start of the note that a fence leaves when running statements held off `read_only`, so that it disconnected the clients.
+/// The prefix of the note that a fence records when running statements blocked `read_only` and it
+/// disconnected the clients instead.
 pub const FENCE_WAS_BLOCKED: &str = "read-only was blocked";
 
 /// How long a small transaction may take to commit before it counts as stalled, milliseconds.
@@ -38,7 +39,7 @@ struct PendingCommit {
     allowance_ms: u64,
 }
 
-/// Commits that have not completed for longer than anything explains.
+/// Commits that have been pending for longer than their size explains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommitStall {
     /// How long the oldest commit has waited, less the time allowed for its size, milliseconds.
@@ -113,7 +114,7 @@ pub(super) fn describe(derived: &Derived<'_>) -> String {
         after_ms => format!("a failover is due after {}", span(after_ms)),
     };
     format!(
-        "primary {address} answers, but {waiting} been stalled for {}: {cause}; {next}",
+        "primary {address} responds, but {waiting} been stalled for {}: {cause}; {next}",
         span(stall.for_ms)
     )
 }

@@ -1,5 +1,5 @@
-//! The small named facts that the table of problems speaks in: how the primary appears to this node, what each
-//! replica says about it, and counts of both. Derives; decides nothing.
+//! Derives the facts that the primary's problem table uses: whether this node reaches the primary, and what
+//! each replica shows about it. It makes no decisions.
 
 use super::{
     Evidence, PrimarySign, ReplicaSign,
@@ -15,82 +15,80 @@ use crate::{
     model::{facts::ServerFacts, gtid::GtidSet, policy::Policy, server::ServerId},
 };
 
-/// How the primary appears to this node now. A server that answers again, restarted or not, ends every other state.
+/// The primary's reachability from this node. Any new response resets it to `Answering`, even after a
+/// restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reach {
-    /// It answers.
+    /// The primary responds.
     Answering,
-    /// Silent for more than two probe intervals, and not yet long enough for a verdict.
+    /// The primary has not responded for two probe intervals, which is not yet long enough for a verdict.
     Pausing,
-    /// No answer of any kind for as long as a verdict needs.
+    /// The primary has not responded for long enough for a verdict.
     Silent {
-        /// The attempt did not get as far as the server (no route, name, TLS): may be this node's own trouble.
+        /// The error, if the probe did not get as far as the server (routing, DNS, TLS). The fault may then
+        /// be on this node.
         trouble: Option<String>,
     },
-    /// It greets and then does not answer, for as long as a verdict needs.
+    /// The primary sends its handshake but has not responded to queries for long enough for a verdict.
     Stalled,
-    /// Connection refused or server shutting down, after its last answer.
+    /// The primary refuses connections or is shutting down.
     Gone {
-        /// What was seen, in words.
+        /// A description of the failure.
         how: String,
     },
-    /// It has no connection left to give.
+    /// The primary has too many connections.
     Saturated,
-    /// It refuses our login, or a grant is missing.
+    /// The primary rejects the login, or a grant is missing.
     LoginFailed {
-        /// The server's words.
+        /// The server's error message.
         why: String,
     },
-    /// Another server answers at its address.
+    /// A different server responds at the primary's address.
     WrongIdentity {
-        /// Who.
+        /// The identity of that server.
         seen: String,
     },
-    /// This node has no fresh result.
-    Unknown {
-        /// Why not.
-        why: String,
-    },
+    /// This node has no recent probe result.
+    Unknown { why: String },
 }
 
-/// Everything that the rows look at.
+/// The input of the primary's problem table.
 #[derive(Debug)]
 pub struct Derived<'a> {
-    /// The primary's member entry.
     pub primary: &'a Member,
-    /// How it appears.
     pub reach: Reach,
-    /// Milliseconds since its last sign of life; `None` when this node never had one.
+    /// Milliseconds since the primary's last sign of life, or since this node started to watch it.
     pub silent_ms: Option<u64>,
-    /// The longest silence that ended a moment ago.
+    /// The length of the longest recent period without a response.
     pub recent_pause_ms: u64,
-    /// Its facts, where it answers.
+    /// The primary's facts, if it responds.
     pub facts: Option<&'a ServerFacts>,
-    /// Its stalled commits, if it answers and has any.
+    /// The primary's stalled commits, if it responds and has any.
     pub commit_stall: Option<CommitStall>,
-    /// Its direct replicas in service. Those quarantined or replaced are left out, and those in downtime, unless the primary does not
-    /// answer and no other can say anything of it: one of them is promoted then, as a last resort. Where none answers, those of
-    /// theirs that have lost them follow.
+    /// The direct replicas that count as evidence. Quarantined and replaced members are excluded.
+    ///
+    /// Replicas in downtime are excluded too, unless the primary does not respond and no other replica has
+    /// evidence; one of them is then promoted as a last resort. If no direct replica responds, the
+    /// second-tier replicas that have lost their source are added.
     pub replicas: Vec<Replica<'a>>,
-    /// Whether any direct replica, in service or not, hears the primary: a sign of life counts whoever gives it.
+    /// Whether any direct replica receives from the primary. Replicas that are out of service count too.
     pub heard_by_any: bool,
-    /// Members without a fresh result, *unreachable* being one: nothing is concluded from absence.
+    /// The members without a recent probe result. A failed probe is a result; a missing one proves nothing.
     pub unseen: Vec<&'a ServerId>,
-    /// Whether this node's urgent round ended without any answer after the last sign of life.
+    /// Whether an urgent probe round has ended without a response since the primary's last sign of life.
     pub urgent_round_done: bool,
-    /// Whether a recovery or switchover of this cluster runs: what it changes is no problem.
+    /// Whether a failover or switchover is running. The changes that it makes are not reported as problems.
     pub recovery_runs: bool,
-    /// Policy.
     pub policy: &'a Policy,
 }
 
-/// A result older than this many probe intervals and a second is none.
+/// A probe result is stale after this many probe intervals plus one second.
 const FRESH_INTERVALS: u64 = 3;
-/// Attempts are bounded far below this; one that hangs longer is this node's own trouble.
+/// Probes time out much sooner than this, so one that takes longer indicates a fault on this node.
 const STUCK_MS: u64 = 10_000;
 
 impl<'a> Derived<'a> {
-    /// Derives; `None` where the cluster has no known primary.
+    /// Derives the facts. Returns `None` if the cluster has no recorded primary.
     pub fn of(view: &View<'a>) -> Option<Self> {
         let primary = view.cluster.primary_member()?;
         let Appearance { seen, life, silent_ms, urgent_round_done, reach } = Appearance::of(view, primary);
@@ -103,10 +101,11 @@ impl<'a> Derived<'a> {
         let unseen =
             view.cluster.members.keys().filter(|id| !has_result(view, id, &primary.server)).collect();
         let mut replicas: Vec<Replica<'a>> = all.into_iter().filter(|r| in_service(view, r)).collect();
-        let is_spared = |r: &Replica<'_>| view.downtimes.contains_key(&r.member.server);
-        let testifies = |r: &Replica<'_>| !is_spared(r) && (r.receives || r.sign == ReplicaSign::Lost);
-        if reach == Reach::Answering || replicas.iter().any(testifies) {
-            replicas.retain(|r| !is_spared(r));
+        let is_in_downtime = |r: &Replica<'_>| view.downtimes.contains_key(&r.member.server);
+        let has_evidence =
+            |r: &Replica<'_>| !is_in_downtime(r) && (r.receives || r.sign == ReplicaSign::Lost);
+        if reach == Reach::Answering || replicas.iter().any(has_evidence) {
+            replicas.retain(|r| !is_in_downtime(r));
         }
         if reach != Reach::Answering && replicas.iter().all(|r| r.sign == ReplicaSign::Unreachable) {
             replicas.extend(second_tier(view, &reach, life, &replicas));
@@ -127,22 +126,22 @@ impl<'a> Derived<'a> {
         })
     }
 
-    /// Number of replicas that give a sign.
+    /// Returns the number of replicas with this evidence.
     pub fn count(&self, sign: ReplicaSign) -> usize {
         self.replicas.iter().filter(|r| r.sign == sign).count()
     }
 
-    /// Number of replicas that this node reaches.
+    /// Returns the number of replicas that this node reaches.
     pub fn reached(&self) -> usize {
         self.replicas.len() - self.count(ReplicaSign::Unreachable)
     }
 
-    /// Number of replicas with both threads running.
+    /// Returns the number of replicas whose IO and SQL threads both run.
     pub fn replicating(&self) -> usize {
         self.replicas.iter().filter(|r| r.receives && r.applies).count()
     }
 
-    /// The primary as orchestrator's names look at it.
+    /// Returns the counts from which orchestrator's problem name is chosen.
     pub fn below(&self) -> Below {
         let lags = |replica: &&Replica<'_>| replica.lag_s.is_some_and(|lag| lag > self.policy.lag_s);
         Below {
@@ -155,7 +154,8 @@ impl<'a> Derived<'a> {
         }
     }
 
-    /// Replicas that follow the primary, have applied what they received, and lack some of what they wrote themselves.
+    /// Returns the running replicas that have applied their relay log and still lack transactions that they
+    /// wrote themselves, each with the missing set.
     pub fn lost_their_own(&self) -> Vec<(&Replica<'a>, GtidSet)> {
         let Some(primary) = self.facts else { return Vec::new() };
         let following = self.replicas.iter().filter(|replica| replica.receives && replica.applies);
@@ -168,18 +168,19 @@ impl<'a> Derived<'a> {
             .collect()
     }
 
-    /// This node gets no answer from the primary, as far as a verdict goes.
+    /// Returns whether the primary refuses connections or has not responded for `silence_ms`.
     pub fn unreached(&self) -> bool {
         matches!(self.reach, Reach::Silent { .. } | Reach::Gone { .. } | Reach::Stalled)
     }
 
-    /// Silent for as long as a verdict from soft evidence needs.
+    /// Returns whether the primary has been unresponsive for long enough for a verdict on soft evidence.
     pub fn silent_long(&self) -> bool {
         let needed = self.policy.silence_ms.saturating_add(self.policy.soft_confirm_for_ms);
         self.silent_ms.is_some_and(|silent| silent >= needed)
     }
 
-    /// Hard evidence: refused or shutting down, and every reachable replica lost it, at least one.
+    /// Returns whether the evidence is hard: the primary refuses connections or is shutting down, at least
+    /// one replica is reachable, and all reachable replicas have lost it.
     pub fn hard(&self) -> bool {
         let lost = self.count(ReplicaSign::Lost);
         let confirmed = self.policy.hard_confirm_for_ms == 0
@@ -191,8 +192,8 @@ impl<'a> Derived<'a> {
             && confirmed
     }
 
-    /// Whether only the restart of a receiver could tell: the primary is silent, no replica lost it, and
-    /// those that claim to be connected have a heartbeat too long to prove it.
+    /// Returns whether only a canary check can decide. The primary does not respond, no replica has lost it,
+    /// and the replicas that report a connection have a heartbeat period too long to confirm that.
     pub fn needs_witness(&self) -> bool {
         let mut unproven = self.replicas.iter().filter(|r| r.sign == ReplicaSign::Unproven).peekable();
         self.unreached()
@@ -203,7 +204,7 @@ impl<'a> Derived<'a> {
             && unproven.all(|r| r.long_heartbeat && r.probed_since)
     }
 
-    /// The evidence as it goes into the log.
+    /// Returns the evidence for a verdict.
     pub fn evidence(&self, text: String) -> Evidence {
         let for_ms = self.silent_ms.unwrap_or(0);
         let primary = match (&self.reach, self.commit_stall) {
@@ -222,12 +223,13 @@ impl<'a> Derived<'a> {
     }
 }
 
-/// The replicas of the primary's replicas, none of which answers, where they prove that those are gone as well: one has just lost
-/// its source, and none receives. So this node is not merely cut off, and somebody is there to be promoted.
+/// Returns the second-tier replicas that show that the unreachable direct replicas are really down: at least
+/// one has just lost its source, and none still receives. This node is then not merely partitioned, and there
+/// is a server to promote.
 fn second_tier<'a>(
     view: &View<'a>,
     reach: &Reach,
-    life: Option<u64>,
+    last_alive_ms: Option<u64>,
     first: &[Replica<'a>],
 ) -> Vec<Replica<'a>> {
     let mut all = Vec::new();
@@ -236,7 +238,7 @@ fn second_tier<'a>(
             .cluster
             .replicas_of(&source.server)
             .filter(|m| view.cluster.primary.as_ref() != Some(&m.server));
-        all.extend(behind.map(|member| replica_sign::of(view, source, reach, life, member)));
+        all.extend(behind.map(|member| replica_sign::of(view, source, reach, last_alive_ms, member)));
     }
     let receives =
         all.iter().any(|replica| matches!(replica.sign, ReplicaSign::Connected | ReplicaSign::Unproven));
@@ -244,8 +246,8 @@ fn second_tier<'a>(
     if receives { Vec::new() } else { all }
 }
 
-/// Returns whether the primary answers this node and its commits are not stalled. That is the usual case, in which its replicas
-/// need not be judged.
+/// Returns whether the primary responds and its commits are not stalled. In this usual case the replicas need
+/// not be analyzed.
 pub(super) fn answers_and_commits(view: &View<'_>) -> bool {
     let primary = view.cluster.primary_member();
     primary.is_some_and(|primary| {
@@ -254,7 +256,7 @@ pub(super) fn answers_and_commits(view: &View<'_>) -> bool {
     })
 }
 
-/// The primary as it appears to this node, by what was seen of itself alone.
+/// The primary's state according to this node's own probes, without evidence from replicas.
 struct Appearance<'a> {
     seen: Option<&'a Observation>,
     life: Option<u64>,
@@ -278,7 +280,7 @@ impl<'a> Appearance<'a> {
     }
 }
 
-/// When the server last gave a sign of life to this node. An error that the server itself sends is one.
+/// Returns the time of the server's last sign of life. An error that the server itself sends counts as one.
 pub(super) fn last_life(observation: &Observation) -> Option<u64> {
     let by_attempt =
         observation.last_attempt.as_ref().filter(|(_, end)| sign_of_life(end)).map(|(at, _)| *at);
@@ -295,58 +297,64 @@ fn sign_of_life(end: &AttemptEnd) -> bool {
     )
 }
 
-fn reach(o: &Observation, view: &View<'_>, silent_ms: Option<u64>, urgent_round_done: bool) -> Reach {
-    if let Some(why) = stale(o, view.now_ms, view.policy.primary_probe_interval_ms) {
+fn reach(
+    observation: &Observation,
+    view: &View<'_>,
+    silent_ms: Option<u64>,
+    urgent_round_done: bool,
+) -> Reach {
+    if let Some(why) = stale(observation, view.now_ms, view.policy.primary_probe_interval_ms) {
         return Reach::Unknown { why };
     }
-    // An attempt that ended before the last answer says nothing any more.
-    let after = |at: u64| o.answered_ms.is_none_or(|answered| at >= answered);
-    let end = o.last_attempt.as_ref().filter(|(at, _)| after(*at)).map(|(_, end)| end);
-    let silent_long = silent_ms.is_some_and(|ms| ms >= view.policy.silence_ms) && asked(o, view, end);
+    // Ignore an attempt that ended before the last response.
+    let after = |at: u64| observation.answered_ms.is_none_or(|answered| at >= answered);
+    let end = observation.last_attempt.as_ref().filter(|(at, _)| after(*at)).map(|(_, end)| end);
+    let silent_long =
+        silent_ms.is_some_and(|ms| ms >= view.policy.silence_ms) && asked(observation, view, end);
     match end {
         Some(AttemptEnd::Refused) => Reach::Gone { how: "connection refused".into() },
         Some(AttemptEnd::ShuttingDown) => Reach::Gone { how: "server shutting down".into() },
         Some(AttemptEnd::Silent { .. }) if planted(Mistake::TimeoutIsDeath) => {
-            Reach::Gone { how: "no answer in time".into() }
+            Reach::Gone { how: "timed out".into() }
         }
         Some(AttemptEnd::TooManyConnections) if planted(Mistake::SaturatedIsDead) => {
-            Reach::Gone { how: "no connection left".into() }
+            Reach::Gone { how: "too many connections".into() }
         }
         Some(AttemptEnd::Failed { why }) if silent_long => Reach::Silent { trouble: Some(why.clone()) },
-        // A held connection that falls silent was greeted long ago: only a fresh attempt can tell a server that
-        // stalls from one that is silent, and the urgent round is one.
+        // A persistent connection received its handshake long ago. Only a new connection, which the urgent
+        // round opens, distinguishes a stalled server from a silent one.
         Some(AttemptEnd::Silent { greeted: true }) if silent_long && !urgent_round_done => Reach::Stalled,
         _ if silent_long => Reach::Silent { trouble: None },
         Some(AttemptEnd::TooManyConnections) => Reach::Saturated,
         Some(AttemptEnd::LoginFailed { why }) => Reach::LoginFailed { why: why.clone() },
         Some(AttemptEnd::WrongIdentity { seen }) => Reach::WrongIdentity { seen: seen.clone() },
-        _ if last_life(o).is_none() => {
-            Reach::Unknown { why: "the primary has not answered this node yet".into() }
+        _ if last_life(observation).is_none() => {
+            Reach::Unknown { why: "the primary has not responded to this node yet".into() }
         }
         _ if silent_ms.is_some_and(|ms| ms < 2 * view.policy.primary_probe_interval_ms) => Reach::Answering,
         _ => Reach::Pausing,
     }
 }
 
-/// Whether the silence is the server's: it was asked, and left an attempt unanswered. A node that did not ask heard
-/// nothing either.
-fn asked(o: &Observation, view: &View<'_>, end: Option<&AttemptEnd>) -> bool {
+/// Returns whether a probe was actually sent and got no response. Otherwise the silence says nothing about
+/// the server.
+fn asked(observation: &Observation, view: &View<'_>, end: Option<&AttemptEnd>) -> bool {
     let unanswered = end.is_some_and(|end| !sign_of_life(end));
-    let waited = o.waiting_since_ms.map(|since| view.now_ms.saturating_sub(since));
+    let waited = observation.waiting_since_ms.map(|since| view.now_ms.saturating_sub(since));
     unanswered || waited.is_some_and(|ms| ms >= view.policy.silence_ms / 2)
 }
 
-/// Why the node's results on a server are no results any more.
-fn stale(o: &Observation, now_ms: u64, interval_ms: u64) -> Option<String> {
-    if let Some(since) = o.waiting_since_ms {
+/// Returns why this node's probe results for a server are stale, if they are.
+fn stale(observation: &Observation, now_ms: u64, interval_ms: u64) -> Option<String> {
+    if let Some(since) = observation.waiting_since_ms {
         let waited = now_ms.saturating_sub(since);
-        return (waited > STUCK_MS).then(|| format!("its attempt in flight hangs for {waited} ms"));
+        return (waited > STUCK_MS).then(|| format!("the current probe has been stuck for {waited} ms"));
     }
-    let Some(last) = o.answered_ms.max(o.last_attempt.as_ref().map(|(at, _)| *at)) else {
-        return Some("this node has no result of it yet".into());
+    let Some(last) = observation.answered_ms.max(observation.last_attempt.as_ref().map(|(at, _)| *at)) else {
+        return Some("the server has not been probed yet".into());
     };
     let age = now_ms.saturating_sub(last);
-    (age > fresh_for_ms(interval_ms)).then(|| format!("its last result is {age} ms old"))
+    (age > fresh_for_ms(interval_ms)).then(|| format!("the last probe result is {age} ms old"))
 }
 
 pub(super) fn fresh_for_ms(interval_ms: u64) -> u64 {
@@ -363,12 +371,14 @@ fn has_result(view: &View<'_>, server: &ServerId, primary: &ServerId) -> bool {
     ever && stale(o, view.now_ms, interval).is_none()
 }
 
-/// Whether a replica may count: not set aside, and not vanished for longer than policy waits.
+/// Returns whether a replica counts: it is not quarantined or replaced, and has not been unreachable for
+/// longer than `member_lost_after_ms`.
 fn in_service(view: &View<'_>, replica: &Replica<'_>) -> bool {
-    let aside = matches!(replica.member.state, MemberState::Quarantined { .. } | MemberState::Replaced);
+    let is_out_of_service =
+        matches!(replica.member.state, MemberState::Quarantined { .. } | MemberState::Replaced);
     let limit = view.policy.member_lost_after_ms;
     let vanished = limit > 0
         && replica.sign == ReplicaSign::Unreachable
         && replica.unheard_ms.is_some_and(|ms| ms > limit);
-    !aside && !vanished
+    !is_out_of_service && !vanished
 }

@@ -1,7 +1,9 @@
-//! Problems of any server of a cluster: a table of rows in families, one file each. Every row that applies to a server is
-//! a problem of that server. None of them is ever a verdict: what is repaired by itself stands in `rows`.
+//! The problem table for all servers of a cluster, with one file per topic. Every row that applies to a
+//! server is reported. These problems are never verdicts on the primary, so they start no failover; see
+//! `rows` for those.
 //!
-//! A new row: its code in `code.rs`, the row in its family, its section of `src/model/guide/problems.md`, `tests/scenarios/analysis/CODE.txt`.
+//! To add a problem, add its code to `code.rs`, its row to the topic's file, its section to
+//! `src/model/guide/problems.md`, and `tests/scenarios/analysis/CODE.txt`.
 
 mod access;
 mod aside;
@@ -23,26 +25,22 @@ use super::{
 };
 use crate::core::refusal::Refusal;
 
-/// One problem code of servers.
+/// The definition of one problem code.
 #[derive(Debug)]
 pub struct MemberRow {
-    /// Its code.
     pub code: Code,
-    /// What kind of repair it needs, or `None`.
     pub class: Class,
-    /// How loudly it is shown.
     pub severity: Severity,
-    /// What is done about it.
     pub repair: Repair,
-    /// What it means, for lists of codes.
+    /// A general description, for lists of codes.
     pub describes: &'static str,
-    /// Whether it is so.
+    /// Returns whether a server has the problem.
     pub applies: fn(&Server<'_>) -> bool,
-    /// The sentence that says it with its numbers, the server's address in it.
+    /// Returns the message for a server that has the problem, including its address.
     pub says: fn(&Server<'_>) -> String,
 }
 
-/// The families, in the order in which a server's problems are shown.
+/// The topics, in the order in which a server's problems are shown.
 const FAMILIES: [&[MemberRow]; 11] = [
     presence::ROWS,
     aside::ROWS,
@@ -57,14 +55,15 @@ const FAMILIES: [&[MemberRow]; 11] = [
     told::ROWS,
 ];
 
-/// Every row.
+/// Returns the rows of all topics.
 pub fn rows() -> impl Iterator<Item = &'static MemberRow> {
     FAMILIES.into_iter().flatten()
 }
 
-/// What is wrong with each server of the cluster. What is known of one in downtime is told, but not loudly.
-pub fn problems(view: &View<'_>, nobody: Option<&Refusal>) -> Vec<Problem> {
-    let servers = view.cluster.members.values().map(|member| Server::of(view, nobody, member));
+/// Returns the problems of every server in the cluster. Problems of a server in downtime are reported with
+/// severity `Info`.
+pub fn problems(view: &View<'_>, promotion_refusal: Option<&Refusal>) -> Vec<Problem> {
+    let servers = view.cluster.members.values().map(|member| Server::of(view, promotion_refusal, member));
     servers
         .flat_map(|server| {
             let found: Vec<Problem> =

@@ -1,4 +1,4 @@
-//! What replicas are given when they are pointed, and what points them besides Quorate.
+//! Checks the replication account, replication TLS, and other mechanisms that can change a replica's source.
 
 use crate::{
     core::analysis::{checks::Found, members::server::Server},
@@ -8,36 +8,39 @@ use crate::{
     },
 };
 
-/// The replication account by a login of this node. Replicas come from other hosts: a pattern that lets those in and not this
-/// one is no fault, and cannot be told from a wrong password.
+/// Checks the replication account by logging in from this node. Replicas connect from other hosts, so the
+/// result can be a false alarm: a host pattern that excludes only this node looks like a wrong password.
 pub(super) fn account(access: &Access) -> Found {
     match &access.replication {
         Login::Works { account, may_replicate: Some(false), .. } => vec![(
-            format!("{account}, which replicas are given, may not replicate"),
+            format!("the replication account {account} lacks REPLICATION SLAVE"),
             format!("GRANT REPLICATION SLAVE ON *.* TO {account}"),
         )],
         Login::Works { .. } | Login::Unknown { .. } => Vec::new(),
         Login::Refused { user, why, .. } => vec![(
-            format!("the account that replicas are given is refused: {why}"),
+            format!("the server rejects the replication account: {why}"),
             format!(
-                "correct `[replication]` in the nodes' files, or ALTER USER '{user}'@'%' IDENTIFIED BY '(the password of that file)'"
+                "correct `[replication]` in the nodes' configuration files, or ALTER USER \
+                 '{user}'@'%' IDENTIFIED BY '<password from that file>'"
             ),
         )],
     }
 }
 
-/// A channel in clear text from a source that offers TLS; one over TLS whose source's successor has none.
+/// Finds a replica that uses TLS but could not offer it as a primary, or that uses no TLS although its source
+/// offers it.
 pub(super) fn tls(server: &Server<'_>) -> Found {
     let encrypts = |on: bool| server.channel.is_some_and(|channel| channel.tls == on);
     let Some(access) = server.access else { return Vec::new() };
     if encrypts(true) && !access.offers_tls && !server.member.is_binlog_server() {
-        let mend = "set ssl_cert, ssl_key and ssl_ca in its file and restart it".to_owned();
-        let what = "it replicates over TLS and offers none itself: as primary it would send everything in clear text";
-        return vec![(what.to_owned(), mend)];
+        let fix = "set ssl_cert, ssl_key and ssl_ca in my.cnf and restart the server".to_owned();
+        let what = "it replicates over TLS but does not offer TLS, so as a primary it would send everything \
+             unencrypted";
+        return vec![(what.to_owned(), fix)];
     }
     if encrypts(false) && server.source_offers_tls {
         let name = server.channel.map(|channel| channel.name.as_str()).unwrap_or_default();
-        let mend = match access.flavor {
+        let fix = match access.flavor {
             Flavor::MySql => format!(
                 "STOP REPLICA IO_THREAD FOR CHANNEL '{name}'; CHANGE REPLICATION SOURCE TO SOURCE_SSL=1 FOR CHANNEL '{name}'; \
                  START REPLICA IO_THREAD FOR CHANNEL '{name}'"
@@ -46,7 +49,7 @@ pub(super) fn tls(server: &Server<'_>) -> Found {
                 format!("STOP SLAVE '{name}'; CHANGE MASTER '{name}' TO MASTER_SSL=1; START SLAVE '{name}'")
             }
         };
-        return vec![("it replicates in clear text, though its source offers TLS".to_owned(), mend)];
+        return vec![("it replicates unencrypted although its source offers TLS".to_owned(), fix)];
     }
     Vec::new()
 }

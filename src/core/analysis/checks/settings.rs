@@ -1,4 +1,4 @@
-//! Settings of a server that decide how soon a failure is seen, and what is left after it.
+//! Checks the server settings that determine how soon a failure is detected and which data survives it.
 
 use crate::{
     core::{
@@ -8,22 +8,22 @@ use crate::{
     model::server::Flavor,
 };
 
-/// A replica testifies within two of these.
+/// The longest recommended heartbeat period. A replica notices an unresponsive source within two periods.
 const HEARTBEAT_MAX_MS: u64 = 1_000;
-/// The servers' own default, seconds.
+/// The longest recommended network timeout, which is the servers' default.
 const NET_TIMEOUT_MAX_S: u64 = 60;
-/// Clocks further apart than this make times in records and logs hard to read, milliseconds.
+/// The largest accepted clock difference. A larger one makes records and logs hard to correlate.
 const CLOCK_MAX_MS: u64 = 2_000;
 
-fn one(what: impl Into<String>, mend: impl Into<String>) -> Found {
-    vec![(what.into(), mend.into())]
+fn one(what: impl Into<String>, fix: impl Into<String>) -> Found {
+    vec![(what.into(), fix.into())]
 }
 
-/// `SET PERSIST` stays over a restart; MariaDB has none.
+/// Returns the statement that changes a setting permanently. MariaDB has no `SET PERSIST`.
 fn set(server: &Server<'_>, name: &str, value: impl std::fmt::Display) -> String {
     match server.member.identity.flavor {
         Flavor::MySql => format!("SET PERSIST {name}={value}"),
-        Flavor::MariaDb => format!("SET GLOBAL {name}={value}; and {name}={value} in its file"),
+        Flavor::MariaDb => format!("SET GLOBAL {name}={value}; and {name}={value} in my.cnf"),
     }
 }
 
@@ -33,7 +33,7 @@ pub(super) fn heartbeat(server: &Server<'_>) -> Found {
         return Vec::new();
     };
     let name = &channel.name;
-    let mend = match server.member.identity.flavor {
+    let fix = match server.member.identity.flavor {
         Flavor::MySql => format!(
             "STOP REPLICA IO_THREAD FOR CHANNEL '{name}'; CHANGE REPLICATION SOURCE TO SOURCE_HEARTBEAT_PERIOD=0.5 FOR CHANNEL \
              '{name}'; START REPLICA IO_THREAD FOR CHANNEL '{name}'"
@@ -44,11 +44,11 @@ pub(super) fn heartbeat(server: &Server<'_>) -> Found {
             )
         }
     };
-    let how = match period_ms {
-        0 => "it gets no heartbeats".to_owned(),
-        ms => format!("its heartbeat comes every {} s", ms as f64 / 1000.0),
+    let heartbeat = match period_ms {
+        0 => "replication heartbeats are off".to_owned(),
+        ms => format!("its heartbeat period is {} s", ms as f64 / 1000.0),
     };
-    one(format!("{how}: it cannot tell in time whether a silent primary lives"), mend)
+    one(format!("{heartbeat}, so it cannot quickly confirm whether an unresponsive primary is alive"), fix)
 }
 
 pub(super) fn timeouts(server: &Server<'_>) -> Found {
@@ -58,7 +58,7 @@ pub(super) fn timeouts(server: &Server<'_>) -> Found {
         Flavor::MySql => "replica_net_timeout",
         Flavor::MariaDb => "slave_net_timeout",
     };
-    let what = format!("its receiver takes a silent connection for a living one for {seconds} s");
+    let what = format!("its IO thread needs {seconds} s to notice a dead connection");
     one(what, set(server, name, NET_TIMEOUT_MAX_S))
 }
 
@@ -66,15 +66,15 @@ pub(super) fn durability(server: &Server<'_>) -> Found {
     let mut found = synced(server);
     if let (true, Durability::Unprotected { why }) = (server.is_primary, &server.cluster.durability) {
         let is_off = server.facts.is_some_and(|facts| facts.semi_sync.source_enabled != Some(true));
-        let again = format!("quorate semi-sync on {}", server.cluster.name());
-        let mend = match server.member.identity.flavor {
-            _ if is_off => &again,
+        let enable = format!("quorate semi-sync on {}", server.cluster.name());
+        let fix = match server.member.identity.flavor {
+            _ if is_off => &enable,
             Flavor::MySql => {
                 "SET PERSIST rpl_semi_sync_source_timeout=4294967295, PERSIST rpl_semi_sync_source_wait_no_replica=ON"
             }
-            Flavor::MariaDb => "SET GLOBAL rpl_semi_sync_master_timeout=4294967295; and the same in its file",
+            Flavor::MariaDb => "SET GLOBAL rpl_semi_sync_master_timeout=4294967295; and the same in my.cnf",
         };
-        found.push((format!("semi-sync is on and protects nothing: {why}"), mend.to_owned()));
+        found.push((format!("semi-sync does not protect acknowledged writes: {why}"), fix.to_owned()));
     }
     found
 }
@@ -86,12 +86,13 @@ fn synced(server: &Server<'_>) -> Found {
     let mut found = Vec::new();
     if sync_binlog != 1 {
         let what =
-            format!("sync_binlog is {sync_binlog}: a power failure may take acknowledged transactions");
+            format!("sync_binlog is {sync_binlog}, so a power failure may lose acknowledged transactions");
         found.push((what, set(server, "sync_binlog", 1)));
     }
     if flush != 1 {
         let what = format!(
-            "innodb_flush_log_at_trx_commit is {flush}: a power failure may take acknowledged transactions"
+            "innodb_flush_log_at_trx_commit is {flush}, so a power failure may lose acknowledged \
+             transactions"
         );
         found.push((what, set(server, "innodb_flush_log_at_trx_commit", 1)));
     }
@@ -101,8 +102,11 @@ fn synced(server: &Server<'_>) -> Found {
 pub(super) fn filters(server: &Server<'_>) -> Found {
     match server.channel.is_some_and(|channel| channel.filtered) {
         true => one(
-            "it has replication filters: as primary it would lack what they leave out",
-            "remove replicate_* from its file and restart it, or keep it from promotion: quorate promotion-rule SERVER must-not",
+            "it has replication filters, so as a primary it would lack the filtered data",
+            format!(
+                "remove replicate_* from my.cnf and restart the server, or exclude it from promotion: quorate promotion-rule {} must-not",
+                server.member.address
+            ),
         ),
         false => Vec::new(),
     }
@@ -114,25 +118,28 @@ pub(super) fn logging(server: &Server<'_>) -> Found {
         Flavor::MySql => "log_replica_updates",
         Flavor::MariaDb => "log_slave_updates",
     };
-    let in_file = |line: &str| format!("{line} in its file, then restart it");
+    let in_file = |line: &str| format!("set {line} in my.cnf, then restart the server");
     let mut found = Vec::new();
     if server.access.and_then(|access| access.setting("gtid_strict_mode")) == Some("OFF") {
-        let what = "gtid_strict_mode is off: a transaction of its own would replicate unseen".to_owned();
+        let what =
+            "gtid_strict_mode is off, so a transaction written on a replica would go unnoticed".to_owned();
         found.push((what, set(server, "gtid_strict_mode", "ON")));
     }
     if !facts.log_bin {
-        found.push(("it writes no binary log: nobody could follow it".to_owned(), in_file("log_bin=binlog")));
+        found.push(("the binary log is off, so it cannot be a source".to_owned(), in_file("log_bin=binlog")));
     }
     if !facts.log_replica_updates {
-        let what = "what it replicates is not in its binary log: nobody could follow it".to_owned();
+        let what = "it does not log replicated transactions, so it cannot be a source".to_owned();
         found.push((what, in_file(&format!("{updates}=ON"))));
     }
     if let Some(routine) = facts.routine.as_ref().filter(|routine| !routine.unlogged.is_empty()) {
-        let what =
-            format!("its binary log leaves databases out ({}): replicas would lack them", routine.unlogged);
+        let what = format!(
+            "its binary log excludes databases ({}), which its replicas would lack",
+            routine.unlogged
+        );
         found.push((
             what,
-            "remove binlog_do_db and binlog_ignore_db from its file, then restart it".to_owned(),
+            "remove binlog_do_db and binlog_ignore_db from my.cnf, then restart the server".to_owned(),
         ));
     }
     if !facts.gtid_on {
@@ -150,5 +157,5 @@ pub(super) fn clock(server: &Server<'_>) -> Found {
     let Some(off) = off else { return Vec::new() };
     let side = if off > 0 { "ahead of" } else { "behind" };
     let what = format!("its clock is {:.1} s {side} this node's", off.unsigned_abs() as f64 / 1000.0);
-    one(what, "let chrony or ntpd set the clocks of both machines")
+    one(what, "synchronize the clocks of both machines with chrony or ntpd")
 }

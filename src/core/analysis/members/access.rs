@@ -1,5 +1,5 @@
-//! What a failover will use on a server: grants, accounts, TLS, settings. Each sentence ends with the statement that mends it. What is
-//! looked at, and how, stands in `core::analysis::checks`, which `check` shows whole.
+//! Problems with the grants and accounts that a failover needs. Each message ends with the statement that
+//! fixes it. The checks themselves are in `core::analysis::checks`.
 
 use super::{MemberRow, server::Server};
 use crate::core::analysis::{Class, Code, Repair, Severity, checks::Check};
@@ -10,7 +10,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "Quorate's account lacks a grant: a step of a failover would be refused",
+        describes: "Quorate's account lacks a grant, so a failover step would fail",
         applies: |s| finds(s, Check::Grants),
         says: |s| says(s, Check::Grants),
     },
@@ -19,7 +19,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a server refuses the replicas' account: none could follow it",
+        describes: "a server rejects the replication account, so it cannot be a source",
         applies: |s| finds(s, Check::ReplicationAccount),
         says: |s| says(s, Check::ReplicationAccount),
     },
@@ -28,7 +28,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "something besides Quorate may point a server at another source",
+        describes: "something other than Quorate can change a server's source",
         applies: |s| finds(s, Check::Movers),
         says: |s| says(s, Check::Movers),
     },

@@ -1,4 +1,4 @@
-//! Members that are set aside: quarantined, or replaced as primary and not back in service.
+//! Problems of members that are out of service: quarantined, or replaced as primary and not yet rejoined.
 
 use super::{
     MemberRow,
@@ -16,7 +16,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "what a server holds does not fit the cluster: it is read-only and follows nobody",
+        describes: "a server has diverged from the primary; it is read-only and does not replicate",
         applies: |s| matches!(s.member.state, MemberState::Quarantined { .. }),
         says: quarantined,
     },
@@ -25,7 +25,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a replaced primary has not returned, or is just being fenced and rejoined",
+        describes: "a former primary is still down, or is being fenced and rejoined",
         applies: |s| s.member.state == MemberState::Replaced,
         says: replaced,
     },
@@ -33,29 +33,35 @@ pub(super) const ROWS: &[MemberRow] = &[
 
 fn quarantined(s: &Server<'_>) -> String {
     let MemberState::Quarantined { errant, why } = &s.member.state else { return s.title() };
-    format!("server {} is quarantined: {}", s.member.address, quarantine_text(errant, why))
+    format!("server {} is quarantined: it {}", s.member.address, quarantine_text(errant, why))
 }
 
 fn replaced(s: &Server<'_>) -> String {
     let address = &s.member.address;
     match &s.presence {
         Presence::Answers => {
-            format!("replaced primary {address} answers again: it is fenced, compared and rejoined")
+            format!(
+                "old primary {address} is back; it is being fenced, checked for errant transactions \
+                 and rejoined"
+            )
         }
         Presence::Away { how, for_ms: Some(ms) } => {
             let ago = span(*ms);
             format!(
-                "replaced primary {address} has not returned: {how}, last answer {ago} ago; it is fenced when it does"
+                "old primary {address} is still down ({how}, last response {ago} ago); it will be \
+                 fenced when it returns"
             )
         }
-        Presence::Away { .. } => format!("replaced primary {address} has not returned; {}", away(s)),
-        Presence::Full => format!("replaced primary {address} has no connection left: it cannot be fenced"),
+        Presence::Away { .. } => format!("old primary {address} is still down; {}", away(s)),
+        Presence::Full => format!("old primary {address} cannot be fenced: too many connections"),
         Presence::LoginFailed { why } => {
-            format!("replaced primary {address} refuses this node, which cannot fence it: {why}")
+            format!("old primary {address} cannot be fenced because this node cannot log in: {why}")
         }
         Presence::Stranger { seen } => {
-            format!("replaced primary {address} has not returned; another server answers there: {seen}")
+            format!(
+                "old primary {address} has not returned; a different server responds at its address: {seen}"
+            )
         }
-        Presence::Unknown { why } => format!("replaced primary {address} has not returned: {why}"),
+        Presence::Unknown { why } => format!("old primary {address} has not returned: {why}"),
     }
 }

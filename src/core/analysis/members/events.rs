@@ -11,7 +11,7 @@ use crate::{
 
 /// Time that the leader is given to set the events of a new primary, in seconds.
 const GRACE_S: u64 = 4;
-/// Most events that the message names.
+/// The maximum number of events that the message names.
 const NAMED_MAX: usize = 10;
 
 pub(super) const ROWS: &[MemberRow] = &[MemberRow {

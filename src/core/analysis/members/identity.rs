@@ -1,4 +1,4 @@
-//! Who a server is, and whose.
+//! Problems with a server's identity, or with which group manages it.
 
 use super::{
     MemberRow,
@@ -15,7 +15,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "another server answers at a replica's address: it is neither touched nor promoted",
+        describes: "a different server responds at a replica's address; Quorate neither changes nor promotes it",
         applies: |s| !s.is_primary && matches!(s.presence, Presence::Stranger { .. }),
         says: changed,
     },
@@ -24,15 +24,15 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Critical,
         repair: Repair::Nothing,
-        describes: "another group of nodes has this cluster in its care: this one recovers it no more",
+        describes: "another Quorate group manages this cluster, so this group no longer recovers it",
         applies: |s| anothers(s).is_some(),
         says: |s| {
             let (title, claim) = (s.title(), anothers(s));
-            let whose =
+            let owner =
                 claim.map(|claim| format!("{} (group {})", claim.says, claim.group)).unwrap_or_default();
             format!(
-                "{title} is marked as another group's: {whose}. `quorate forget {}` gives it up, `quorate take-over {}` takes it \
-                 back",
+                "{title} is managed by another Quorate group: {owner}. Run `quorate forget {}` to \
+                 leave it to that group, or `quorate take-over {}` to take it back",
                 s.cluster.name(),
                 s.member.address
             )
@@ -43,12 +43,12 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Info,
         repair: Repair::Nothing,
-        describes: "a member of Group Replication or Galera: no replica behind it is promoted",
+        describes: "a server belongs to Group Replication or Galera, so its replicas are not promoted",
         applies: |s| s.facts.is_some_and(|facts| facts.alliance.is_some()),
         says: |s| {
             let alliance = s.facts.and_then(|facts| facts.alliance.as_ref());
-            let told = alliance.map(|a| format!("{a}, {}", a.state)).unwrap_or_default();
-            format!("{} belongs to {told}: left to its group", s.title())
+            let group = alliance.map(|a| format!("{a}, {}", a.state)).unwrap_or_default();
+            format!("{} belongs to {group}; that group handles its failure", s.title())
         },
     },
 ];
@@ -60,11 +60,12 @@ fn changed(s: &Server<'_>) -> String {
     };
     let address = &s.member.address;
     format!(
-        "{seen} answers at {address}, not the replica that was there: `quorate confirm {address}` if it is meant to be"
+        "a different server ({seen}) responds at the address of replica {address}; if that is \
+         intended, run `quorate confirm {address}`"
     )
 }
 
-/// The mark of another group that stands on the primary where this one's should.
+/// Returns another group's ownership marker on the primary, if this group's marker is missing.
 fn anothers<'a>(s: &Server<'a>) -> Option<&'a Claim> {
     let claims = s.facts.filter(|_| s.is_primary)?.claims.as_ref()?;
     let own = claims.iter().any(|claim| claim.cluster == s.cluster.id);

@@ -1,4 +1,4 @@
-//! Whether a server answers. What is wrong with reaching the primary stands in the other table.
+//! Problems with reaching a server. Those of the primary are in `analysis::rows`.
 
 use super::{
     MemberRow,
@@ -10,16 +10,16 @@ use crate::core::{
 };
 
 pub(super) const ROWS: &[MemberRow] = &[
-    // Without this a node that has just started, or begins to lead, would say that nothing is wrong.
+    // Without this row, a node that has just started or become leader would report that all is well.
     MemberRow {
         code: Code::UnseenServer,
         class: Class::None,
         severity: Severity::Info,
         repair: Repair::Nothing,
-        describes: "this node cannot say yet how a server is",
+        describes: "this node has no recent probe result for a server",
         applies: |s| matches!(s.presence, Presence::Unknown { .. }) && !is_replaced(s),
         says: |s| match &s.presence {
-            Presence::Unknown { why } => format!("how {} is cannot be said: {why}", s.title()),
+            Presence::Unknown { why } => format!("the state of {} is unknown: {why}", s.title()),
             _ => s.title(),
         },
     },
@@ -28,14 +28,14 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::Intermediate,
         severity: Severity::Critical,
         repair: Repair::MoveReplicas,
-        describes: "a source below the primary does not answer: its replicas fall behind",
+        describes: "an intermediate source does not respond, so its replicas fall behind",
         applies: |s| has_replicas_and_is_away(s) && !s.followers.is_empty() && s.receiving() == 0,
         says: |s| {
             let behind = match s.replicas {
-                1 => "the replica behind it receives".to_owned(),
-                more => format!("the {more} replicas behind it receive"),
+                1 => "its replica receives".to_owned(),
+                more => format!("its {more} replicas receive"),
             };
-            format!("{}; {behind} nothing meanwhile", away(s))
+            format!("{}; {behind} nothing", away(s))
         },
     },
     MemberRow {
@@ -43,25 +43,27 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Critical,
         repair: Repair::Nothing,
-        describes: "a source below the primary does not answer, nor does any of its replicas",
+        describes: "neither an intermediate source nor any of its replicas responds",
         applies: |s| has_replicas_and_is_away(s) && s.followers.is_empty(),
-        says: |s| format!("{}; none of its {} replicas answers either", away(s), s.replicas),
+        says: |s| format!("{}; none of its {} replicas responds either", away(s), s.replicas),
     },
     MemberRow {
         code: Code::UnreachableIntermediateSource,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "this node cannot reach a source below the primary, and its replicas do",
+        describes: "this node cannot reach an intermediate source, but its replicas can",
         applies: |s| has_replicas_and_is_away(s) && s.receiving() > 0,
-        says: |s| format!("{}; {} of its {} replicas receive from it", away(s), s.receiving(), s.replicas),
+        says: |s| {
+            format!("{}; {} of its {} replicas still receive from it", away(s), s.receiving(), s.replicas)
+        },
     },
     MemberRow {
         code: Code::UnfollowedSource,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a source below the primary answers, and none of its replicas follows it",
+        describes: "an intermediate source responds, but none of its replicas replicates from it",
         applies: |s| {
             let answers = !s.is_primary && !s.recovery_runs && s.presence == Presence::Answers;
             answers && !s.followers.is_empty() && s.resting < s.replicas && s.replicating() == 0
@@ -69,7 +71,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         says: |s| {
             let (all, answer) = (s.replicas, s.followers.len());
             format!(
-                "{} answers, and none of its {all} replicas replicates from it ({answer} answer)",
+                "{} responds, but none of its {all} replicas replicates from it ({answer} reachable)",
                 s.title()
             )
         },
@@ -79,25 +81,27 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::Intermediate,
         severity: Severity::Critical,
         repair: Repair::MoveReplicas,
-        describes: "the co-primary does not answer, and nobody receives from it",
+        describes: "the co-primary does not respond, and no server receives from it",
         applies: |s| is_away(s) && s.is_co_primary() && s.receiving() == 0,
-        says: |s| format!("co-{}; nobody receives from it", away(s).replacen("replica", "primary", 1)),
+        says: |s| format!("co-primary {} {}; no server receives from it", s.member.address, failure(s)),
     },
     MemberRow {
         code: Code::UnreachableCoPrimary,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "this node cannot reach the co-primary, and others do",
+        describes: "this node cannot reach the co-primary, but other servers can",
         applies: |s| is_away(s) && s.is_co_primary() && s.receiving() > 0,
-        says: |s| format!("co-{}; others receive from it", away(s).replacen("replica", "primary", 1)),
+        says: |s| {
+            format!("co-primary {} {}; other servers still receive from it", s.member.address, failure(s))
+        },
     },
     MemberRow {
         code: Code::UnreachableReplica,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a replica does not answer: dead, shut down, frozen, or cut off from this node",
+        describes: "a replica does not respond: it is down, frozen or cut off from this node",
         applies: |s| is_away(s) && s.replicas == 0,
         says: away,
     },
@@ -106,27 +110,27 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a replica has no connection left: nothing else is known of it",
+        describes: "a replica has too many connections, so its state is unknown",
         applies: |s| !s.is_primary && !is_replaced(s) && s.presence == Presence::Full,
-        says: |s| format!("{} says \"too many connections\": it lives, and is full", s.title()),
+        says: |s| format!("{} is alive but rejects logins with \"too many connections\"", s.title()),
     },
     MemberRow {
         code: Code::ReplicaLoginFailed,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "this node cannot log in to a replica or lacks a grant there",
+        describes: "this node cannot log in to a replica, or lacks a grant on it",
         applies: |s| !s.is_primary && !is_replaced(s) && matches!(s.presence, Presence::LoginFailed { .. }),
         says: |s| match &s.presence {
             Presence::LoginFailed { why } => {
-                format!("{} lives, but this node cannot use it: {why}", s.title())
+                format!("{} is alive, but this node cannot log in or lacks a grant: {why}", s.title())
             }
             _ => s.title(),
         },
     },
 ];
 
-/// A replaced primary has a row of its own.
+/// A replaced primary is reported as `ReplacedPrimary` instead.
 fn is_replaced(s: &Server<'_>) -> bool {
     s.member.state == MemberState::Replaced
 }
@@ -139,12 +143,18 @@ fn has_replicas_and_is_away(s: &Server<'_>) -> bool {
     is_away(s) && s.replicas > 0 && !s.is_co_primary()
 }
 
+/// Returns the message for an unreachable server.
 pub(super) fn away(s: &Server<'_>) -> String {
+    format!("{} {}", s.title(), failure(s))
+}
+
+/// Describes how a server is unreachable, as a phrase that follows its name.
+fn failure(s: &Server<'_>) -> String {
     match &s.presence {
         Presence::Away { how, for_ms: Some(ms) } => {
-            format!("{} does not answer: {how}, last answer {} ago", s.title(), span(*ms))
+            format!("does not respond ({how}, last response {} ago)", span(*ms))
         }
-        Presence::Away { how, for_ms: None } => format!("{} has never answered: {how}", s.title()),
-        _ => s.title(),
+        Presence::Away { how, for_ms: None } => format!("has never responded ({how})"),
+        _ => "does not respond".to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! Whether the cluster has a primary, and could survive its loss: what is about all its servers together.
+//! Problems of the cluster as a whole: whether it has a primary, and whether it could fail over.
 
 use super::{MemberRow, server::Server};
 use crate::core::{
@@ -6,7 +6,8 @@ use crate::core::{
     refusal::Refusal,
 };
 
-/// Servers whose reasons are told here, and how much of each; `quorate plan` has all.
+/// The message lists this many servers, and truncates each reason to `REASON_MAX` bytes. `quorate plan` shows
+/// everything.
 const TOLD: usize = 4;
 const REASON_MAX: usize = 100;
 
@@ -16,11 +17,15 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Critical,
         repair: Repair::Nothing,
-        describes: "two servers or none could be the primary: nothing is recovered until one is",
+        describes: "the cluster has no primary or more than one; automatic recovery is off until there is \
+             exactly one",
         applies: |s| s.cluster.primary.is_none() && s.source.is_none(),
         says: |s| {
             let address = &s.member.address;
-            format!("the cluster has no single primary; {address} is one that replicates from no member")
+            format!(
+                "the cluster has no single primary; {address} could be one, because it replicates \
+                 from no other member"
+            )
         },
     },
     MemberRow {
@@ -28,7 +33,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Critical,
         repair: Repair::Nothing,
-        describes: "no replica of the primary could be promoted if it died now",
+        describes: "no replica could be promoted if the primary failed now",
         applies: |s| s.is_primary && s.replicas > 0 && !s.recovery_runs && s.nobody.is_some(),
         says: nobody,
     },
@@ -39,7 +44,7 @@ fn nobody(s: &Server<'_>) -> String {
         Some(Refusal::NoSafeCandidate { considered }) if !considered.is_empty() => considered,
         other => {
             let why = other.map(ToString::to_string).unwrap_or_default();
-            return format!("if {} died now: {why}", s.title());
+            return format!("if {} failed now, the failover would be refused: {why}", s.title());
         }
     };
     let each = considered.iter().take(TOLD).map(|c| {
@@ -52,5 +57,5 @@ fn nobody(s: &Server<'_>) -> String {
         more => format!("; and {more} more"),
     };
     let each: Vec<String> = each.collect();
-    format!("if {} died now, nobody could be promoted: {}{rest}", s.title(), each.join("; "))
+    format!("if {} failed now, no replica could be promoted: {}{rest}", s.title(), each.join("; "))
 }
