@@ -1,4 +1,4 @@
-//! What a node has seen of one server: the last facts, when it answered, how the last attempt ended.
+//! One node's probe results for one server: the last facts, their time, and the result of the last probe.
 
 use std::sync::Arc;
 
@@ -7,69 +7,72 @@ use serde::{Deserialize, Serialize};
 use super::{commit_stall::PendingCommits, receiver::ReceiverIdle};
 use crate::model::{access::Access, boot::BootObservation, facts::ServerFacts, gtid::GtidSet};
 
-/// How an attempt to probe a server ended.
+/// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AttemptEnd {
-    /// It answered.
+    /// The server responded.
     Answered,
-    /// Connection refused: nothing listens.
+    /// The connection was refused.
     Refused,
-    /// It says that it is shutting down.
+    /// The server reported that it is shutting down.
     ShuttingDown,
-    /// It has no connection left to give.
+    /// The server has too many connections.
     TooManyConnections,
-    /// No answer within the bound; `greeted` when it had greeted and then fell silent.
+    /// The probe timed out.
     Silent {
-        /// Whether the server had sent its greeting, or had answered on that very connection before.
+        /// Whether the server had sent its handshake, or had responded earlier on the same connection.
         greeted: bool,
     },
-    /// The held connection ended; a new attempt is under way. A signal, not a verdict.
+    /// The persistent connection was closed and a new probe is running. This raises suspicion but is not
+    /// evidence of a failure.
     Closed,
-    /// It refuses our login, or a grant is missing. It lives.
+    /// The server is alive but rejects the login, or a grant is missing.
     LoginFailed {
-        /// The server's words, or the missing grant.
+        /// The server's error message, or the missing grant.
         why: String,
     },
-    /// Something answers that is not the bound server.
+    /// A server with a different identity responded.
     WrongIdentity {
-        /// Who answered.
+        /// The identity of that server.
         seen: String,
     },
-    /// No route, name not resolved, TLS trouble, not a MySQL port. Counts as silence, and makes a failure only where
-    /// a replica lost the server too: it may be this node's own trouble.
+    /// A routing, DNS or TLS error, or the port does not speak the MySQL protocol. The fault may be on this
+    /// node, so it counts as a failure only if a replica has lost the server too.
     Failed {
-        /// What went wrong.
+        /// The error message.
         why: String,
     },
 }
 
-/// Times are this node's monotonic milliseconds.
+/// The probe results for one server. All times are this node's monotonic milliseconds.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Observation {
-    /// When this node began to watch the server: silence of one that never answered counts from here.
+    /// When this node started to watch the server. For a server that never responded, the silence is measured
+    /// from here.
     pub watched_since_ms: Option<u64>,
-    /// When the last answer came.
+    /// When the last response arrived.
     pub answered_ms: Option<u64>,
-    /// When the probe that got this answer began. The facts may be as old as that.
+    /// When the probe that got this response started. The facts may be that old.
     pub asked_ms: Option<u64>,
-    /// The facts of that answer; shared with whoever was shown them.
+    /// The facts from the last response.
     pub facts: Option<Arc<ServerFacts>>,
-    /// When the last finished attempt ended, and how.
+    /// The end time and the result of the last finished probe.
     pub last_attempt: Option<(u64, AttemptEnd)>,
-    /// When the attempt now in flight began.
+    /// When the running probe started.
     pub waiting_since_ms: Option<u64>,
-    /// When the receiver last proved that its source lives: the replica's own clock dates the last heartbeat, or a
-    /// position or a heartbeat moved between two probes (then the earlier of them: it lived after that one).
+    /// The latest time at which the replica's source is known to have been alive. It comes from the age of
+    /// the last heartbeat, or is the earlier of two probes between which the position or the heartbeat count
+    /// advanced.
     pub source_heard_ms: Option<u64>,
-    /// The probe that noticed the last move of a position or heartbeat: nothing moved from then on. Where it is not
-    /// filled in, `source_heard_ms` is taken for it.
+    /// The time of the probe that first showed the current position and heartbeat count. If it is `None`,
+    /// `source_heard_ms` is used.
     pub source_noticed_ms: Option<u64>,
-    /// When the receiver was first seen broken by a connection error since it was last connected.
+    /// When the IO thread was first seen with a connection error since it was last connected.
     pub source_lost_ms: Option<u64>,
-    /// The longest silence that ended in the last 10 s, milliseconds (a pause).
+    /// The length of the longest period without a response that ended in the last 10 s.
     pub recent_pause_ms: Option<u64>,
-    /// What was found out beforehand of what a failover will use there.
+    /// The server's grants, accounts and settings, which are read before any failure.
     pub access: Option<Arc<Access>>,
     /// The first reading of the server's current run.
     pub boot: Option<BootObservation>,
@@ -79,7 +82,7 @@ pub struct Observation {
     pub pending_commits: PendingCommits,
     /// Since when every probe has found a commit waiting for a semi-sync acknowledgement, at the same GTID position.
     pub ack_wait_since_ms: Option<u64>,
-    /// Since when the running receiver has got nothing.
+    /// The period in which the running IO thread has received nothing.
     pub receiver_idle: Option<ReceiverIdle>,
 }
 

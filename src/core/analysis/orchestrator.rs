@@ -1,35 +1,35 @@
-//! What orchestrator calls each problem: its users' alerts and scripts know those names. It tells some problems apart by more than
-//! Quorate's codes do, which say the rest in the sentence.
+//! Maps problems to orchestrator's names, which its users' alerts and scripts rely on. Some of those names
+//! are finer than Quorate's codes; Quorate puts these details in the message.
 
 use super::Code;
 
-/// A server as those names look at it.
+/// The facts about a server and its replicas that select among orchestrator's names.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Below {
-    /// How many replicas it has.
+    /// The number of direct replicas.
     pub all: usize,
-    /// Of which so many answer.
+    /// The number of replicas that respond.
     pub answer: usize,
-    /// Both of whose threads run.
+    /// The number of replicas whose IO and SQL threads both run.
     pub replicate: usize,
-    /// Whose receiver cannot connect.
+    /// The number of replicas whose IO thread cannot connect.
     pub cannot_connect: usize,
-    /// That lag.
+    /// The number of replicas that lag.
     pub lag: usize,
-    /// The server is a co-primary.
+    /// Whether the server is a co-primary.
     pub co_primary: bool,
-    /// It cannot connect to the primary, which it replicates from.
+    /// Whether the server is a direct replica that cannot connect to the primary.
     pub lost_primary: bool,
-    /// It is a binlog server, and cannot connect to its source.
+    /// Whether the server is a binlog server that cannot connect to its source.
     pub binlog_server_lost: bool,
-    /// Its replicas that log do so by statement, mixed, by row.
+    /// Whether any logging replica uses the binlog format STATEMENT, MIXED and ROW, in that order.
     pub formats: [bool; 3],
 }
 
-/// Names that no problem here has, and why.
-pub const ELSEWHERE: [(&str, &str); 1] = [("NoProblem", "what is well is not listed")];
+/// The orchestrator names that no problem maps to, each with the reason.
+pub const ELSEWHERE: [(&str, &str); 1] = [("NoProblem", "healthy servers are not listed")];
 
-/// Its name for a problem; `None` where it does not know that one.
+/// Returns orchestrator's name for a problem, if it has one.
 pub fn name(code: Code, below: &Below) -> Option<&'static str> {
     let single = below.all == 1;
     let all_answer = below.answer == below.all;
@@ -96,7 +96,7 @@ mod tests {
 
     use super::*;
 
-    /// All that orchestrator's analysis can say.
+    /// Every name that orchestrator's analysis can report.
     const ALL: &str = "NoProblem DeadMasterWithoutReplicas DeadMaster DeadMasterAndReplicas DeadMasterAndSomeReplicas \
         UnreachableMasterWithLaggingReplicas UnreachableMaster MasterSingleReplicaNotReplicating MasterSingleReplicaDead \
         AllMasterReplicasNotReplicating AllMasterReplicasNotReplicatingOrDead LockedSemiSyncMasterHypothesis LockedSemiSyncMaster \
@@ -112,7 +112,7 @@ mod tests {
         NoFailoverSupportStructureWarning NoWriteableMasterStructureWarning NotEnoughValidSemiSyncReplicasStructureWarning";
 
     #[test]
-    fn each_of_its_names_has_a_code_or_a_reason() {
+    fn every_orchestrator_name_is_mapped_or_explained() {
         let mut found: BTreeSet<&str> = ELSEWHERE.iter().map(|(name, _)| *name).collect();
         let flags = [false, true];
         for all in 1..=2 {

@@ -1,4 +1,5 @@
-//! The entry: what one node, from its own observations, says about one cluster: its primary, then every server.
+//! The entry point of the analysis: one node's problems and verdict for one cluster, from its own probe
+//! results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,66 +19,61 @@ use crate::{
     model::{address::Address, policy::Policy, server::ServerId},
 };
 
-/// What is judged: committed membership, this node's observations, policy, and the time.
+/// The input of the analysis: the recorded cluster, this node's probe results, the policy and the time.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
-    /// The cluster as committed.
     pub cluster: &'a Cluster,
-    /// What this node has seen of each member.
+    /// This node's probe results for each member.
     pub observations: &'a BTreeMap<ServerId, Observation>,
-    /// Policy.
     pub policy: &'a Policy,
-    /// Downtimes (`State::downtimes`): such a replica is not counted.
+    /// The downtimes (`State::downtimes`). A replica in downtime normally does not count as evidence.
     pub downtimes: &'a BTreeMap<ServerId, Pause>,
-    /// Standing orders (`State::orders`).
+    /// The rejoin tasks (`State::orders`).
     pub orders: &'a BTreeMap<u64, StandingOrder>,
     /// This node's monotonic milliseconds, the clock of the observations.
     pub now_ms: u64,
-    /// When this node's last urgent round on this primary ended without any answer. A greeting is an answer.
+    /// When this node's last urgent probe round ended without a response from the primary. A handshake counts
+    /// as a response.
     pub urgent_round_done_ms: Option<u64>,
-    /// Whether a recovery or switchover of this cluster runs.
+    /// Whether a failover or switchover is running in this cluster.
     pub recoveries_running: bool,
-    /// Members that an operation is moving or tending: what they do not do meanwhile is no trouble.
+    /// The members that an operation is changing. Their stopped replication is not reported as a problem.
     pub moving: &'a BTreeSet<ServerId>,
 }
 
-/// Nobody is being moved.
+/// The value of [`View::moving`] when no operation is running.
 pub static NOBODY: BTreeSet<ServerId> = BTreeSet::new();
 
-/// A problem, for people and for agreement.
+/// A problem of one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Code.
     pub code: Code,
-    /// What orchestrator calls it, where it knows it.
+    /// orchestrator's name for the problem, if it has one.
     pub orchestrator: Option<&'static str>,
-    /// What kind of repair it needs.
     pub class: Class,
-    /// How loudly it is shown.
     pub severity: Severity,
-    /// What is done about it.
     pub repair: Repair,
-    /// The server it is about.
+    /// The affected server.
     pub subject: ServerId,
-    /// Where that is.
     pub address: Address,
-    /// One sentence with its numbers.
+    /// A human-readable message.
     pub text: String,
-    /// Why this node says so, where it cannot fully reach the server.
+    /// The evidence, if the problem concerns a primary that does not respond normally.
     pub evidence: Option<Evidence>,
-    /// Only restarting a receiver could tell whether the primary is dead (the last resort).
+    /// Whether only a canary check can show if the primary is dead.
     pub needs_witness: bool,
 }
 
-/// What is wrong with the primary, then with each server. Empty means that nothing is. `nobody`: why nobody could be promoted
-/// now, where that was looked at and is so.
-pub fn problems(view: &View<'_>, nobody: Option<&Refusal>) -> Vec<Problem> {
+/// Returns the primary's problems, followed by those of every server. `promotion_refusal` is the reason why a
+/// failover would be refused now, if that was evaluated.
+pub fn problems(view: &View<'_>, promotion_refusal: Option<&Refusal>) -> Vec<Problem> {
     let mut problems = of_primary(view);
-    problems.extend(members::problems(view, nobody));
+    problems.extend(members::problems(view, promotion_refusal));
     problems
 }
 
-/// The first failure row that matches, then every structure row that does. Empty for a cluster without a known primary.
+/// Returns the first matching failure row and all matching structure rows. Returns nothing if the cluster has
+/// no recorded primary.
 pub fn of_primary(view: &View<'_>) -> Vec<Problem> {
     let Some(derived) = Derived::of(view) else { return Vec::new() };
     let failure = first_failure(&derived).into_iter();
@@ -85,8 +81,8 @@ pub fn of_primary(view: &View<'_>) -> Vec<Problem> {
     failure.chain(structure).map(|row| problem(row, &derived)).collect()
 }
 
-/// This node's word on the primary. A failure that needs a repair is only named by a node that holds a fresh result,
-/// *unreachable* included, for each member.
+/// Returns this node's finding on the primary. It reports a failure that needs a repair only if the node has
+/// a recent probe result for every member; a failed probe counts as a result.
 pub fn finding(view: &View<'_>) -> Finding {
     if derive::answers_and_commits(view) {
         return Finding::Healthy;
@@ -105,22 +101,28 @@ pub fn finding(view: &View<'_>) -> Finding {
             let evidence = derived.evidence((row.says)(&derived));
             Finding::Failure { class: row.class, code: row.code, evidence }
         }
-        // Not for long enough, asked too late, or its replicas were not read since. Refused, or after an urgent round
-        // without an answer, this node no longer vouches for the primary.
+        // The evidence is incomplete: the silence is too short, the probe started too late, or the replicas
+        // have not been probed since. But after a refused connection or an unanswered urgent round, this node
+        // can no longer call the primary healthy.
         None if derived.urgent_round_done || derived.unreached() || derived.silent_long() => {
             let silent = derived.silent_ms.unwrap_or(0);
-            Finding::Blind { why: format!("the primary last answered {silent} ms ago: too early to judge") }
+            Finding::Blind {
+                why: format!("the primary last responded {silent} ms ago, which is too recent for a verdict"),
+            }
         }
         None => Finding::Healthy,
     }
 }
 
-/// Whether the primary should be looked at harder: re-probe its replicas faster, tell the leader.
+/// Returns whether the primary is suspected to have failed. The node then probes the replicas faster and
+/// notifies the leader.
 pub fn suspected(view: &View<'_>) -> bool {
     let Some(primary) = view.cluster.primary.as_ref() else { return false };
-    let Some(o) = view.observations.get(primary) else { return false };
-    let ended =
-        o.last_attempt.as_ref().filter(|(at, _)| o.answered_ms.is_none_or(|answered| *at >= answered));
+    let Some(observation) = view.observations.get(primary) else { return false };
+    let ended = observation
+        .last_attempt
+        .as_ref()
+        .filter(|(at, _)| observation.answered_ms.is_none_or(|answered| *at >= answered));
     let unanswered = ended.is_some_and(|(_, end)| {
         matches!(
             end,
@@ -131,10 +133,10 @@ pub fn suspected(view: &View<'_>) -> bool {
                 | AttemptEnd::Failed { .. }
         )
     });
-    unanswered || suspected_from_ms(o, view.policy).is_some_and(|from| view.now_ms >= from)
+    unanswered || suspected_from_ms(observation, view.policy).is_some_and(|from| view.now_ms >= from)
 }
 
-/// When a primary becomes suspected if nothing more is heard of it.
+/// Returns the time at which the primary becomes suspected unless it responds again.
 pub fn suspected_from_ms(primary: &Observation, policy: &Policy) -> Option<u64> {
     let since = derive::last_life(primary).or(primary.watched_since_ms)?;
     Some(since.saturating_add(2 * policy.primary_probe_interval_ms + 1))
@@ -170,5 +172,5 @@ fn unseen_text(view: &View<'_>, derived: &Derived<'_>) -> String {
         .filter_map(|id| view.cluster.members.get(*id))
         .map(|member| member.address.to_string())
         .collect();
-    format!("no fresh result yet for {}", names.join(", "))
+    format!("no recent probe result for {}", names.join(", "))
 }

@@ -1,4 +1,4 @@
-//! Detects a receiver that reports a working connection and receives nothing.
+//! Detects an IO thread (receiver) that reports a working connection and receives nothing.
 //!
 //! Either of two things proves it: heartbeats that are overdue, or transactions upstream that do not arrive. The second does not
 //! depend on the channel's heartbeat period.
@@ -20,7 +20,7 @@ const HEARTBEAT_MARGIN_MS: u64 = 250;
 /// How long a transaction may be missing while nothing arrives, milliseconds.
 const MISSING_FOR_MS: u64 = 3_000;
 
-/// A period in which a running receiver got neither an event nor a heartbeat.
+/// A period in which a running IO thread got neither an event nor a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReceiverIdle {
     /// The first probe that showed the current position and heartbeat count.
@@ -29,7 +29,8 @@ pub struct ReceiverIdle {
     pub missing_since_ms: Option<u64>,
 }
 
-/// Returns for how long the receiver had got nothing at the replica's last probe, if something should have arrived by then.
+/// Returns how long the IO thread had received nothing at the replica's last probe, if something should have
+/// arrived by then.
 pub fn silent_for_ms(replica: &Observation, channel: &Channel) -> Option<u64> {
     let idle = replica.receiver_idle.filter(|_| channel.receiver == Receiver::Running)?;
     let at_ms = replica.answered_ms?;
@@ -42,8 +43,9 @@ pub fn silent_for_ms(replica: &Observation, channel: &Channel) -> Option<u64> {
     (is_overdue || is_missing).then_some(idle_ms)
 }
 
-/// Returns whether `replica` lacks the newest transactions of the nearest server above it that answers. Returns `false` if a
-/// server on the way filters or delays transactions, because these may then be missing on purpose.
+/// Returns whether `replica` lacks the newest transactions of the nearest upstream server that responds.
+/// Returns `false` if a server in between filters or delays transactions, because these may then be missing
+/// on purpose.
 pub fn misses_transactions(
     cluster: &Cluster,
     observations: &BTreeMap<ServerId, Observation>,

@@ -1,4 +1,4 @@
-//! Whether a replica that answers receives and applies, and how far behind it is.
+//! Problems with the replication threads and the lag of a reachable replica.
 
 use super::{
     MemberRow,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 const TOO_MANY_CONNECTIONS: u32 = 1040;
-/// A receiver that is silent for less than this may only be behind a busy source or network, milliseconds.
+/// A shorter silence of the IO thread can be caused by a busy source or network.
 const STALLED_AFTER_MS: u64 = 5_000;
 
 pub(super) const ROWS: &[MemberRow] = &[
@@ -22,43 +22,43 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "receiver or applier of a replica stopped with an error",
+        describes: "a replica's IO or SQL thread stopped with an error",
         applies: |s| !s.recovery_runs && !errors(s).is_empty(),
-        says: |s| format!("{} does not replicate: {}", s.title(), errors(s).join("; ")),
+        says: |s| format!("{} is not replicating: {}", s.title(), errors(s).join("; ")),
     },
-    // Stopped without an error: somebody did it. One whose thread broke is told of above.
+    // A thread that stopped without an error was stopped on purpose. Errors are covered by `BrokenReplica`.
     MemberRow {
         code: Code::StoppedReplica,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "receiver or applier of a replica is stopped, or it follows nobody",
+        describes: "a replica's IO or SQL thread is stopped, or it has no source",
         applies: |s| !s.recovery_runs && errors(s).is_empty() && stopped(s).is_some(),
-        says: |s| format!("{} does not replicate: {}", s.title(), stopped(s).unwrap_or_default()),
+        says: |s| format!("{} is not replicating: {}", s.title(), stopped(s).unwrap_or_default()),
     },
     MemberRow {
         code: Code::LaggingReplica,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a replica is further behind than policy `lag_s` allows, a delay on purpose not counted",
+        describes: "a replica lags by more than policy `lag_s`, not counting its configured delay",
         applies: |s| lag(s).is_some(),
         says: |s| {
             let (behind_s, delay_s) = lag(s).unwrap_or_default();
             let delay = match delay_s {
                 0 => String::new(),
-                delay_s => format!(", {} of it on purpose", span(delay_s * 1_000)),
+                delay_s => format!(", of which {} is configured delay", span(delay_s * 1_000)),
             };
             format!("{} is {} behind{delay}", s.title(), span(behind_s * 1_000))
         },
     },
-    // If the source does not answer, the silence is the source's problem.
+    // If the source does not respond, the problem is reported for the source.
     MemberRow {
         code: Code::StalledReplica,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a replica reports that replication runs, but receives nothing from a source that answers",
+        describes: "a replica reports that replication runs, but receives nothing from a reachable source",
         applies: |s| {
             let is_replica = !s.is_primary && !s.recovery_runs && s.source.is_some();
             is_replica && s.source_answers && s.receiver_silent_ms >= Some(STALLED_AFTER_MS)
@@ -74,7 +74,8 @@ pub(super) const ROWS: &[MemberRow] = &[
     },
 ];
 
-/// The errors of its threads. That it cannot reach a source that answers nobody is that source's problem.
+/// Returns the errors of the replication threads. A connection error is omitted if the source is unreachable,
+/// because that is reported for the source.
 fn errors(s: &Server<'_>) -> Vec<String> {
     let Some(channel) = s.channel else { return Vec::new() };
     let receiver = channel.receiver_error.as_ref().filter(|(number, _)| {
@@ -82,49 +83,49 @@ fn errors(s: &Server<'_>) -> Vec<String> {
         channel.receiver != Receiver::Running && (s.source_answers || !of_source)
     });
     let applier = channel.applier_error.as_ref().filter(|_| !channel.applier_running);
-    let one = |part: &str, (number, text): &(u32, String)| {
+    let describe = |thread: &str, (number, text): &(u32, String)| {
         let class = class(*number).map(|class| format!("{class}: ")).unwrap_or_default();
-        format!("{class}{part} error {number}: {text}")
+        format!("{class}{thread} error {number}: {text}")
     };
-    let receiver = receiver.map(|error| one("receiver", error));
-    receiver.into_iter().chain(applier.map(|error| one("applier", error))).collect()
+    let receiver = receiver.map(|error| describe("IO thread", error));
+    receiver.into_iter().chain(applier.map(|error| describe("SQL thread", error))).collect()
 }
 
-/// What kind of trouble an error is, where that is known: each asks for something else.
+/// Returns the likely cause of a replication error, if it is known.
 fn class(number: u32) -> Option<&'static str> {
     Some(match number {
-        1045 | 1130 | 1698 | 3118 | 3159 | 4151 => "its source refuses it",
-        1236 | 13114 => "its source no longer has what it needs",
-        1032 | 1062 | 1451 | 1452 => "its data differ from the source's",
-        1049 | 1050 | 1051 | 1054 | 1060 | 1061 | 1091 | 1146 => "its tables differ from the source's",
-        1950 => "it has written transactions of its own",
-        1205 | 1213 => "a lock held it up for too long",
-        1021 | 1114 | 1037 | 1038 => "it has no room left",
+        1045 | 1130 | 1698 | 3118 | 3159 | 4151 => "its source rejects the login",
+        1236 | 13114 => "its source no longer has the binlogs that it needs",
+        1032 | 1062 | 1451 | 1452 => "its data differs from the source's",
+        1049 | 1050 | 1051 | 1054 | 1060 | 1061 | 1091 | 1146 => "its schema differs from the source's",
+        1950 => "transactions were written directly on it",
+        1205 | 1213 => "lock wait timeout or deadlock",
+        1021 | 1114 | 1037 | 1038 => "it is out of disk space or memory",
         _ if is_connection_error(number) => "it cannot connect to its source",
         _ => return None,
     })
 }
 
-/// What is stopped of one that should replicate. Members set aside, and those a standing order is about, stand still for a
-/// reason that has its own row.
+/// Describes what is stopped on a server that should replicate. Members that are out of service or have a
+/// rejoin task are covered by other rows.
 fn stopped(s: &Server<'_>) -> Option<String> {
     let in_service = s.member.state == MemberState::Normal && s.order.is_none();
     let expected = !s.is_primary && in_service && s.cluster.primary.is_some();
     let facts = s.facts.filter(|_| expected)?;
     let Some(channel) = s.channel else {
-        let nobody = "it replicates from nobody".to_owned();
-        return facts.channels.is_empty().then_some(nobody);
+        let no_source = "it has no source configured".to_owned();
+        return facts.channels.is_empty().then_some(no_source);
     };
-    let receiver = (channel.receiver == Receiver::Stopped).then_some("its receiver");
-    let applier = (!channel.applier_running).then_some("its applier");
+    let receiver = (channel.receiver == Receiver::Stopped).then_some("its IO thread");
+    let applier = (!channel.applier_running).then_some("its SQL thread");
     match (receiver, applier) {
-        (Some(_), Some(_)) => Some("its receiver and its applier are stopped".into()),
-        (Some(one), None) | (None, Some(one)) => Some(format!("{one} is stopped")),
+        (Some(_), Some(_)) => Some("its IO and SQL threads are stopped".into()),
+        (Some(thread), None) | (None, Some(thread)) => Some(format!("{thread} is stopped")),
         (None, None) => None,
     }
 }
 
-/// Seconds behind and configured delay, where that is too much.
+/// Returns the lag and the configured delay in seconds, if the lag exceeds what policy allows.
 fn lag(s: &Server<'_>) -> Option<(u64, u64)> {
     let runs = |channel: &&Channel| channel.applier_running && !s.is_primary;
     let channel = s.channel.filter(runs)?;

@@ -1,4 +1,4 @@
-//! Servers whose role and state do not agree: writable, errant, left behind by a change of primary.
+//! Problems of servers whose state does not match their role: writable, errant, or left behind by a recovery.
 
 use super::{MemberRow, server::Server};
 use crate::{
@@ -15,7 +15,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::Settings,
         severity: Severity::Critical,
         repair: Repair::StandingOrder,
-        describes: "a server that is not the primary takes clients' writes, which nobody else gets",
+        describes: "a server other than the primary is writable (risk of split brain)",
         applies: |s| is_beside(s) && s.facts.is_some_and(|facts| facts.writable()),
         says: writable,
     },
@@ -24,16 +24,16 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a replica holds transactions that the primary lacks",
+        describes: "a replica has errant transactions, which the primary lacks",
         applies: |s| is_beside(s) && s.member.state == MemberState::Normal && !errant(s).is_empty(),
-        says: |s| format!("{} holds transactions that the primary lacks: {}", s.title(), errant(s)),
+        says: |s| format!("{} has errant transactions, which the primary lacks: {}", s.title(), errant(s)),
     },
     MemberRow {
         code: Code::LeftBehindReplica,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::StandingOrder,
-        describes: "the last change of the primary left a replica behind",
+        describes: "the last failover or switchover did not point a replica at the new primary",
         applies: |s| {
             is_beside(s)
                 && s.member.state == MemberState::Normal
@@ -42,8 +42,8 @@ pub(super) const ROWS: &[MemberRow] = &[
         says: |s| {
             let order = s.order.map(|order| order.id).unwrap_or_default();
             format!(
-                "{} was left behind by the last change of the primary: standing order {order} points it at {} as soon as that \
-                 can be done",
+                "{} was left behind by the last failover or switchover; rejoin task {order} will \
+                 point it at {} as soon as possible",
                 s.title(),
                 primary(s)
             )
@@ -59,7 +59,8 @@ pub(super) const ROWS: &[MemberRow] = &[
         says: |s| {
             let partner = missing_partner(s).map(|partner| partner.address.to_string()).unwrap_or_default();
             format!(
-                "{} does not replicate from its co-primary {partner}; the pair is restored once that one replicates",
+                "{} does not replicate from its co-primary {partner}; this is restored once the \
+                 co-primary is replicating",
                 s.title()
             )
         },
@@ -73,7 +74,7 @@ fn missing_partner<'a>(s: &Server<'a>) -> Option<&'a Member> {
     facts.channel_from(&partner.identity, &partner.address, "").is_none().then_some(partner)
 }
 
-/// There is a primary, it is another, and nobody is changing that.
+/// Returns whether another server is the primary and no recovery or operation is changing this one.
 fn is_beside(s: &Server<'_>) -> bool {
     !s.is_primary && s.cluster.primary.is_some() && !s.recovery_runs
 }
@@ -84,16 +85,19 @@ fn primary(s: &Server<'_>) -> String {
 
 fn writable(s: &Server<'_>) -> String {
     let what = match (s.order, s.policy.on_writable_replica) {
-        (Some(order), _) => format!("standing order {} closes it", order.id),
-        (None, OnWritableReplica::Tell) => "policy leaves that to people: set its read_only".to_owned(),
+        (Some(order), _) => format!("rejoin task {} is making it read-only", order.id),
+        (None, OnWritableReplica::Tell) => {
+            "policy only reports this, so set read_only on it yourself".to_owned()
+        }
         (None, OnWritableReplica::Close) => {
-            "it is closed once the primary is seen to take writes as well".to_owned()
+            "it will be made read-only once the primary is confirmed writable".to_owned()
         }
     };
-    format!("{} takes clients' writes, and {} is the primary; {what}", s.title(), primary(s))
+    format!("{} is writable although {} is the primary; {what}", s.title(), primary(s))
 }
 
-/// What it has executed and the primary has not. What the primary itself wrote may only be on its way to this node's eyes.
+/// Returns the transactions that the server has executed and the primary lacks. Those that originate on the
+/// primary are excluded, because the primary's probe result may simply be older.
 fn errant(s: &Server<'_>) -> GtidSet {
     let nothing = GtidSet::empty(s.cluster.flavor);
     let (Some(facts), Some(primary)) = (s.facts, s.primary) else { return nothing };

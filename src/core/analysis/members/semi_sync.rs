@@ -1,4 +1,5 @@
-//! Whether a semi-sync primary has as many replicas to acknowledge its commits as these wait for.
+//! Problems with semi-sync: too few or too many acknowledging replicas, and settings that differ from the
+//! desired state.
 
 use super::{
     MemberRow,
@@ -24,7 +25,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::Settings,
         severity: Severity::Critical,
         repair: Repair::AdjustAckers,
-        describes: "commits wait for acknowledgements (semi-sync) that nobody gives: clients hang",
+        describes: "commits are blocked waiting for semi-sync acknowledgements, so clients hang",
         applies: |s| {
             let is_unanswered = of_primary(s).is_some() && s.ack_wait_ms >= Some(UNANSWERED_AFTER_MS);
             is_unanswered || too_few(s).is_some_and(|semi| semi.source_waiting > Some(0))
@@ -32,10 +33,10 @@ pub(super) const ROWS: &[MemberRow] = &[
         says: |s| {
             let waiting = of_primary(s).and_then(|semi| semi.source_waiting).unwrap_or_default();
             match too_few(s) {
-                Some(_) => format!("{waiting} commits on {} wait: each {}", s.title(), told(s)),
+                Some(_) => format!("{waiting} commits on {} are blocked: each {}", s.title(), told(s)),
                 None => format!(
-                    "{waiting} commits on {} have waited {} for an acknowledgement: its semi-sync replicas are connected, but \
-                     too few of them answer",
+                    "{waiting} commits on {} have waited {} for an acknowledgement: its semi-sync \
+                     replicas are connected, but too few of them respond",
                     s.title(),
                     span(s.ack_wait_ms.unwrap_or_default())
                 ),
@@ -47,16 +48,16 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::Settings,
         severity: Severity::Warning,
         repair: Repair::AdjustAckers,
-        describes: "fewer replicas can acknowledge (semi-sync) than a commit waits for: the next one hangs",
+        describes: "fewer semi-sync replicas are connected than a commit waits for, so the next commit will hang",
         applies: |s| too_few(s).is_some_and(|semi| semi.source_waiting.is_none_or(|waiting| waiting == 0)),
-        says: |s| format!("the next commit on {} will wait: it {}", s.title(), told(s)),
+        says: |s| format!("the next commit on {} will block: it {}", s.title(), told(s)),
     },
     MemberRow {
         code: Code::PrimaryWithTooManyAckers,
         class: Class::Settings,
         severity: Severity::Info,
         repair: Repair::AdjustAckers,
-        describes: "more replicas acknowledge (semi-sync) than policy `semi_sync_ackers` wants",
+        describes: "there are more semi-sync replicas than policy `semi_sync_ackers` allows",
         applies: |s| {
             let exact = s.policy.semi_sync_ackers == Ackers::Exact;
             exact && in_effect(s).is_some_and(|semi| semi.source_clients > semi.source_wait_for)
@@ -68,19 +69,22 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "semi-sync is on and not in effect: commits that no replica has are acknowledged",
+        describes: "semi-sync has fallen back to asynchronous replication, so a failover can lose \
+             acknowledged writes",
         applies: |s| {
             let semi = of_primary(s).filter(|semi| semi.source_enabled == Some(true));
             semi.is_some_and(|semi| semi.source_status == Some(false))
         },
-        says: |s| format!("semi-sync is switched on at {} and has fallen back to asynchronous", s.title()),
+        says: |s| {
+            format!("semi-sync is enabled on {}, but has fallen back to asynchronous replication", s.title())
+        },
     },
     MemberRow {
         code: Code::PrimarySemiSyncDrift,
         class: Class::Settings,
         severity: Severity::Warning,
         repair: Repair::RestoreDesiredState,
-        describes: "the primary's semi-sync settings are not what the cluster should have",
+        describes: "the primary's semi-sync settings differ from the desired state",
         applies: |s| of_primary(s).is_some_and(|semi| !s.cluster.desired.semi_sync.is_met_by(semi)),
         says: |s| {
             let actual = of_primary(s).map(SemiSyncGoal::observed).unwrap_or_default();
@@ -99,7 +103,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         applies: |s| replica_drift(s).is_some(),
         says: |s| match replica_drift(s) {
             Some(true) => {
-                format!("{} should acknowledge commits (semi-sync), but its replica side is off", s.title())
+                format!("{} should be a semi-sync replica, but semi-sync is off on it", s.title())
             }
             _ => format!(
                 "{} acknowledges commits (semi-sync), although an operator switched that off",
@@ -164,7 +168,7 @@ fn of_primary<'a>(s: &Server<'a>) -> Option<&'a SemiSync> {
     s.facts.filter(|_| s.is_primary && !s.recovery_runs).map(|facts| &facts.semi_sync)
 }
 
-/// Its source side, where commits do wait.
+/// Returns the primary's semi-sync status if commits currently wait for acknowledgements.
 fn in_effect<'a>(s: &Server<'a>) -> Option<&'a SemiSync> {
     let on = |semi: &&SemiSync| semi.source_enabled == Some(true) && semi.source_status == Some(true);
     of_primary(s).filter(on)
@@ -177,5 +181,5 @@ fn too_few<'a>(s: &Server<'a>) -> Option<&'a SemiSync> {
 fn told(s: &Server<'_>) -> String {
     let (clients, acks) =
         in_effect(s).and_then(|semi| semi.source_clients.zip(semi.source_wait_for)).unwrap_or_default();
-    format!("needs {acks} acknowledgements, and {clients} replicas are there to give them")
+    format!("needs {acks} acknowledgement(s), and {clients} semi-sync replica(s) are connected")
 }

@@ -1,5 +1,5 @@
-//! What the rows of servers look at: one member, what this node sees of it, and its place in the cluster. Derives;
-//! decides nothing.
+//! Derives the facts that the problem table for servers uses: one member, this node's probe results for it,
+//! and its position in the topology. It makes no decisions.
 
 use crate::{
     core::{
@@ -21,89 +21,83 @@ use crate::{
     },
 };
 
-/// Whether a server answers this node.
+/// A server's reachability from this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Presence {
-    /// It does.
+    /// The server responds.
     Answers,
-    /// It does not, and that is no moment's lapse.
+    /// The server refuses connections, or has not responded for longer than a brief hiccup.
     Away {
-        /// What was seen, in words.
+        /// A description of the failure.
         how: String,
-        /// Milliseconds since its last answer; `None` where it never gave this node one.
+        /// Milliseconds since the last response; `None` if the server has never responded to this node.
         for_ms: Option<u64>,
     },
-    /// It lives, and has no connection left.
+    /// The server is alive but has too many connections.
     Full,
-    /// It lives, and refuses our login, or a grant is missing.
+    /// The server is alive but rejects the login, or a grant is missing.
     LoginFailed {
-        /// The server's words.
+        /// The server's error message.
         why: String,
     },
-    /// Another server answers at its address.
+    /// A different server responds at the member's address.
     Stranger {
-        /// Who.
+        /// The identity of that server.
         seen: String,
     },
-    /// This node has no result that would say so.
-    Unknown {
-        /// Why not.
-        why: String,
-    },
+    /// This node has no recent probe result.
+    Unknown { why: String },
 }
 
 /// One member of a cluster as this node sees it.
 #[derive(Debug)]
 pub struct Server<'a> {
-    /// Its member entry.
     pub member: &'a Member,
-    /// Its cluster.
     pub cluster: &'a Cluster,
-    /// Whether it is the primary on record. What is wrong with reaching that stands in the other table.
+    /// Whether the server is the recorded primary.
     pub is_primary: bool,
-    /// Whether it answers.
     pub presence: Presence,
-    /// Its facts, where it answers.
+    /// The server's facts, if it responds.
     pub facts: Option<&'a ServerFacts>,
-    /// What was found out of what a failover will use there, where it answers.
+    /// The server's grants, accounts and settings, if it responds.
     pub access: Option<&'a Access>,
-    /// The channel by which it belongs to the cluster, where it answers and has one.
+    /// The channel that connects the server to the cluster, if it responds and has one.
     pub channel: Option<&'a Channel>,
-    /// Whom it replicates from, on record.
+    /// The recorded source.
     pub source: Option<&'a Member>,
-    /// Whether that answers; `true` where it has none.
+    /// Whether the source responds; `true` if there is no source.
     pub source_answers: bool,
-    /// Whether that offers TLS, as far as is known.
+    /// Whether the source is known to offer TLS.
     pub source_offers_tls: bool,
-    /// The primary's facts, where that answers.
+    /// The primary's facts, if it responds.
     pub primary: Option<&'a ServerFacts>,
-    /// Direct replicas on record.
+    /// The number of recorded direct replicas.
     pub replicas: usize,
-    /// Those of them that answer, with the channels by which they belong to the cluster.
+    /// The direct replicas that respond, each with the channel that connects it to the cluster.
     pub followers: Vec<(&'a ServerFacts, Option<&'a Channel>)>,
-    /// The number of followers whose receiver reports that it runs, and is proven to receive nothing.
+    /// The number of `followers` whose IO thread reports that it runs but is known to receive nothing.
     pub silent_followers: usize,
-    /// For how long the server's own receiver has got nothing, if something should have arrived, milliseconds.
+    /// How long the server's own IO thread has received nothing although something was due.
     pub receiver_silent_ms: Option<u64>,
-    /// For how long a commit had waited for a semi-sync acknowledgement at the server's last answer, while its GTID position stood
-    /// still, milliseconds.
+    /// How long a commit had waited for a semi-sync acknowledgement at the last probe, with no change of the
+    /// GTID position.
     pub ack_wait_ms: Option<u64>,
-    /// How many of its replicas are in downtime.
+    /// The number of direct replicas that are in downtime.
     pub resting: usize,
-    /// Its downtime, if it has one. The frame says so behind each sentence.
+    /// The server's downtime. It is appended to each of its problems.
     pub downtime: Option<&'a Pause>,
-    /// The standing order on it, if there is one.
+    /// The server's rejoin task.
     pub order: Option<&'a StandingOrder>,
-    /// Why nobody could be promoted in the primary's place now, where that was looked at and is so.
+    /// The reason why a failover would be refused now, if that was evaluated.
     pub nobody: Option<&'a Refusal>,
-    /// Whether a recovery or switchover of this cluster runs: what it changes is no problem.
+    /// Whether a recovery is running in the cluster or an operation is changing this server. Their changes
+    /// are not reported as problems.
     pub recovery_runs: bool,
-    /// Policy.
     pub policy: &'a Policy,
 }
 
 impl<'a> Server<'a> {
-    /// Derives.
+    /// Derives the facts for a member. `nobody` is the reason why a failover would be refused now, if any.
     pub fn of(view: &View<'a>, nobody: Option<&'a Refusal>, member: &'a Member) -> Self {
         let cluster = view.cluster;
         let facts = answered(view, member);
@@ -144,18 +138,18 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// Whether it and the primary replicate from each other.
+    /// Returns whether this server and the primary replicate from each other.
     pub fn is_co_primary(&self) -> bool {
         self.cluster.co_primary().is_some_and(|other| other.server == self.member.server)
     }
 
-    /// Returns the number of followers whose receiver runs and is not proven to receive nothing.
+    /// Returns the number of direct replicas whose IO thread runs and is not known to receive nothing.
     pub fn receiving(&self) -> usize {
         self.channels().filter(|channel| channel.receiver == Receiver::Running).count()
             - self.silent_followers
     }
 
-    /// Followers both of whose threads run.
+    /// Returns the number of direct replicas whose IO and SQL threads both run.
     pub fn replicating(&self) -> usize {
         let runs = |channel: &&Channel| channel.receiver == Receiver::Running && channel.applier_running;
         self.channels().filter(runs).count()
@@ -165,7 +159,7 @@ impl<'a> Server<'a> {
         self.followers.iter().filter_map(|(_, channel)| *channel)
     }
 
-    /// What its replicas say, as far as orchestrator's names tell that apart.
+    /// Returns the counts from which orchestrator's problem name is chosen.
     pub fn below(&self) -> Below {
         let lost = |channel: &&Channel| {
             let number = channel.receiver_error.as_ref().map(|(number, _)| *number);
@@ -188,7 +182,7 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// `replica db2:3306`, `primary db1:3306`: how its sentences begin.
+    /// Returns the role and the address that start a message, such as `replica db2:3306`.
     pub fn title(&self) -> String {
         let role = match (self.is_primary, self.source) {
             (true, _) => "primary",
@@ -214,7 +208,7 @@ fn access<'a>(view: &View<'a>, member: &Member) -> Option<&'a Access> {
     view.observations.get(&member.server)?.access.as_deref()
 }
 
-/// The facts of a server that answers.
+/// Returns a server's facts if it currently responds.
 fn answered<'a>(view: &View<'a>, member: &Member) -> Option<&'a ServerFacts> {
     let seen = view.observations.get(&member.server)?;
     seen.facts.as_deref().filter(|_| presence(view, member) == Presence::Answers)
@@ -222,7 +216,7 @@ fn answered<'a>(view: &View<'a>, member: &Member) -> Option<&'a ServerFacts> {
 
 fn presence(view: &View<'_>, member: &Member) -> Presence {
     let Some(seen) = view.observations.get(&member.server) else {
-        return Presence::Unknown { why: "this node does not watch it yet".into() };
+        return Presence::Unknown { why: "this node has not probed it yet".into() };
     };
     let is_primary = view.cluster.primary.as_ref() == Some(&member.server);
     let interval_ms = match is_primary {
@@ -235,36 +229,37 @@ fn presence(view: &View<'_>, member: &Member) -> Presence {
         how: how.to_owned(),
         for_ms: seen.answered_ms.map(|at| view.now_ms.saturating_sub(at)),
     };
-    // One answer that is late is no absence.
-    let long = quiet_ms >= view.policy.silence_ms.max(interval_ms.saturating_add(view.policy.silence_ms));
+    // A single late response does not make a server unreachable.
+    let is_overdue =
+        quiet_ms >= view.policy.silence_ms.max(interval_ms.saturating_add(view.policy.silence_ms));
     match ended_after_answer(seen) {
         Some(AttemptEnd::Refused) => away("connection refused"),
         Some(AttemptEnd::ShuttingDown) => away("shutting down"),
         Some(AttemptEnd::TooManyConnections) => Presence::Full,
         Some(AttemptEnd::LoginFailed { why }) => Presence::LoginFailed { why: why.clone() },
         Some(AttemptEnd::WrongIdentity { seen }) => Presence::Stranger { seen: seen.clone() },
-        Some(AttemptEnd::Failed { why }) if long => away(why),
-        Some(AttemptEnd::Silent { greeted: true }) if long => away("it greets and does not answer"),
-        Some(AttemptEnd::Silent { .. } | AttemptEnd::Closed) if long => away("silent"),
+        Some(AttemptEnd::Failed { why }) if is_overdue => away(why),
+        Some(AttemptEnd::Silent { greeted: true }) if is_overdue => away("no response after the handshake"),
+        Some(AttemptEnd::Silent { .. } | AttemptEnd::Closed) if is_overdue => away("timed out"),
         _ if seen.answered_ms.is_none() => {
-            Presence::Unknown { why: "it has not answered this node yet".into() }
+            Presence::Unknown { why: "it has not responded to this node yet".into() }
         }
-        _ if seen.waiting_since_ms.is_some() && long => away("silent"),
+        _ if seen.waiting_since_ms.is_some() && is_overdue => away("timed out"),
         _ if quiet_ms > fresh_for_ms(interval_ms) => {
-            Presence::Unknown { why: format!("its last answer is {quiet_ms} ms old") }
+            Presence::Unknown { why: format!("its last response was {quiet_ms} ms ago") }
         }
         _ => Presence::Answers,
     }
 }
 
-/// How the last attempt ended, where no answer came after it.
+/// Returns the failure of the last probe, unless a response has arrived since.
 fn ended_after_answer(seen: &Observation) -> Option<&AttemptEnd> {
     let (at, end) = seen.last_attempt.as_ref()?;
     let later = seen.answered_ms.is_none_or(|answered| *at >= answered);
     (later && *end != AttemptEnd::Answered).then_some(end)
 }
 
-/// A span of time as a sentence tells it: `900 ms`, `4 s`, `12 min`, `3 h`.
+/// Formats a duration in its largest unit: `900 ms`, `4 s`, `12 min`, `3 h`.
 pub fn span(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),

@@ -1,4 +1,5 @@
-//! Who is told of what happens, and does not take it. Shown at the primary: whoever follows it may not know who it is.
+//! Reports failed deliveries to sinks. They are shown on the primary, because whatever relies on the sink may
+//! not know which server that is.
 
 use super::MemberRow;
 use crate::{
@@ -11,14 +12,16 @@ pub(super) const ROWS: &[MemberRow] = &[MemberRow {
     class: Class::None,
     severity: Severity::Warning,
     repair: Repair::Nothing,
-    describes: "a sink does not take what happened",
+    describes: "events cannot be delivered to a hook, webhook or store",
     applies: |s| s.is_primary && !s.cluster.untold.is_empty(),
     says: |s| {
-        let each = s.cluster.untold.iter().map(|(sink, untold)| {
-            // A store fails to hold the primary, which is not the delivery of one event.
-            match untold.event == EventId::after(untold.event.index) {
-                true => format!("sink `{sink}` cannot publish the primary: {}", untold.why),
-                false => format!("sink `{sink}` does not take event {}: {}", untold.event, untold.why),
+        let each = s.cluster.untold.iter().map(|(sink, failure)| {
+            // A store's failure concerns the current primary, not one event.
+            match failure.event == EventId::after(failure.event.index) {
+                true => format!("sink `{sink}` cannot publish the primary: {}", failure.why),
+                false => {
+                    format!("delivery of event {} to sink `{sink}` failed: {}", failure.event, failure.why)
+                }
             }
         });
         each.collect::<Vec<_>>().join("; ")

@@ -1,4 +1,4 @@
-//! How the replicas of a server suit it and each other: what will make a failover or a move harder than it need be.
+//! Problems with the compatibility of a server's replicas, which restrict failovers and moves.
 
 use std::collections::BTreeSet;
 
@@ -14,16 +14,22 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "no replica of the primary logs what it applies: none could be a source",
+        describes: "no replica of the primary logs replicated transactions, so none can be a source",
         applies: |s| several(s) && logging(s).next().is_none(),
-        says: |s| format!("none of the {} replicas of {} logs what it applies", s.followers.len(), s.title()),
+        says: |s| {
+            format!(
+                "none of the {} replicas of {} logs replicated transactions",
+                s.followers.len(),
+                s.title()
+            )
+        },
     },
     MemberRow {
         code: Code::NoReplicaByGtid,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "no replica of the primary replicates by GTID: none could follow another one",
+        describes: "no replica of the primary uses GTIDs, so none can be moved to another source by GTID",
         applies: |s| several(s) && s.followers.iter().all(|(_, channel)| channel.is_some_and(|c| !c.by_gtid)),
         says: |s| {
             format!("all {} replicas of {} replicate by file and position", s.followers.len(), s.title())
@@ -34,11 +40,15 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Info,
         repair: Repair::Nothing,
-        describes: "replicas log in different formats: not each can be a source of each",
+        describes: "replicas use different binlog formats, so some cannot replicate from others",
         applies: |s| s.is_primary && formats(s).into_iter().filter(|used| *used).count() > 1,
         says: |s| {
             let used = FORMATS.iter().zip(formats(s)).filter(|(_, used)| *used).map(|(name, _)| *name);
-            format!("replicas of {} log as {}", s.title(), used.collect::<Vec<_>>().join(" and "))
+            format!(
+                "the replicas of {} use binlog formats {}",
+                s.title(),
+                used.collect::<Vec<_>>().join(" and ")
+            )
         },
     },
     MemberRow {
@@ -46,12 +56,12 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Info,
         repair: Repair::Nothing,
-        describes: "replicas are of different series: the older cannot follow the newer",
+        describes: "replicas run different major versions; an older one cannot replicate from a newer one",
         applies: |s| s.is_primary && series(s).len() > 1,
         says: |s| {
             let all: Vec<String> =
                 series(s).iter().map(|(major, minor)| format!("{major}.{minor}")).collect();
-            format!("replicas of {} run {}", s.title(), all.join(" and "))
+            format!("the replicas of {} run versions {}", s.title(), all.join(" and "))
         },
     },
     MemberRow {
@@ -59,7 +69,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a server and its replicas differ in `gtid_mode`: one may not apply what the other writes",
+        describes: "a server and its replicas differ in `gtid_mode`, so replication between them may fail",
         applies: |s| {
             let differs =
                 |facts: &ServerFacts| s.followers.iter().any(|(below, _)| below.gtid_on != facts.gtid_on);
@@ -68,15 +78,15 @@ pub(super) const ROWS: &[MemberRow] = &[
         says: |s| {
             let on = s.facts.is_some_and(|facts| facts.gtid_on);
             let other = s.followers.iter().filter(|(below, _)| below.gtid_on != on).count();
-            let (is, not) = if on { ("ON", "not") } else { ("not ON", "ON") };
-            format!("gtid_mode is {is} at {}, and {not} at {other} of its replicas", s.title())
+            let (is, not) = if on { ("ON", "not ON") } else { ("not ON", "ON") };
+            format!("gtid_mode is {is} on {}, but {not} on {other} of its replicas", s.title())
         },
     },
 ];
 
 const FORMATS: [&str; 3] = ["STATEMENT", "MIXED", "ROW"];
 
-/// The primary, where several replicas of it answer.
+/// Returns whether the server is the primary and more than one of its replicas responds.
 fn several(s: &Server<'_>) -> bool {
     s.is_primary && !s.recovery_runs && s.followers.len() > 1
 }
@@ -85,7 +95,7 @@ fn logging<'a>(s: &Server<'a>) -> impl Iterator<Item = &'a ServerFacts> {
     s.followers.iter().map(|(facts, _)| *facts).filter(|facts| facts.log_bin && facts.log_replica_updates)
 }
 
-/// Which of them the replicas that log use.
+/// Returns, for each of [`FORMATS`], whether a replica that logs replicated transactions uses it.
 pub(super) fn formats(s: &Server<'_>) -> [bool; 3] {
     let used = |name: &str| {
         let is =
