@@ -1,5 +1,6 @@
-//! The table of what is wrong with a primary: one row per code. The first row of `ROWS` that applies is the failure; each row of
-//! `STRUCTURE_ROWS` that applies is added to it. Predicates look at derived facts and have no side effects.
+//! The problem table for the primary, with one row per code. The first row of `ROWS` that applies is the
+//! failure, and every row of `STRUCTURE_ROWS` that applies is added to it. The predicates have no side
+//! effects.
 
 use super::{
     Class, Code, Repair, ReplicaSign, Severity, commit_stall,
@@ -8,26 +9,22 @@ use super::{
 };
 use crate::mistake::{Mistake, planted};
 
-/// One problem code.
+/// The definition of one problem code.
 #[derive(Debug)]
 pub struct Row {
-    /// Its code.
     pub code: Code,
-    /// What kind of repair it needs, or `None`.
     pub class: Class,
-    /// How loudly it is shown.
     pub severity: Severity,
-    /// What is done about it.
     pub repair: Repair,
-    /// What it means, for lists of codes.
+    /// A general description, for lists of codes.
     pub describes: &'static str,
-    /// Whether it is so.
+    /// Returns whether the primary has the problem.
     pub applies: fn(&Derived<'_>) -> bool,
-    /// The sentence that says it with its numbers.
+    /// Returns the message for a primary that has the problem.
     pub says: fn(&Derived<'_>) -> String,
 }
 
-/// Failures. Order matters only between rows that can apply together, and is said where it does.
+/// The failures. Comments explain the order wherever two rows can apply at once.
 pub const ROWS: &[Row] = &[
     // Before `SaturatedPrimary`: clients that wait for their commits soon use up the connections.
     Row {
@@ -35,17 +32,18 @@ pub const ROWS: &[Row] = &[
         class: Class::Primary,
         severity: Severity::Critical,
         repair: Repair::ReplacePrimary,
-        describes: "the primary answers queries, but its commits do not complete",
+        describes: "the primary responds to queries, but its commits do not complete",
         applies: |d| d.commit_stall.is_some(),
         says: commit_stall::describe,
     },
-    // The server answers, though not with what was asked: never death. These three exclude each other.
+    // In the next three rows a server responds with an error, so it is never considered dead. They are
+    // mutually exclusive.
     Row {
         code: Code::PrimaryIdentityChanged,
         class: Class::None,
         severity: Severity::Critical,
         repair: Repair::Nothing,
-        describes: "another server answers at the primary's address",
+        describes: "a different server responds at the primary's address",
         applies: |d| matches!(d.reach, Reach::WrongIdentity { .. }),
         says: sentences::wrong_identity,
     },
@@ -54,7 +52,7 @@ pub const ROWS: &[Row] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "this node cannot log in to the primary or lacks a grant; the server lives",
+        describes: "the primary is alive, but this node cannot log in or lacks a grant",
         applies: |d| matches!(d.reach, Reach::LoginFailed { .. }),
         says: sentences::login_failed,
     },
@@ -63,12 +61,12 @@ pub const ROWS: &[Row] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "the primary has no connection left, or answers late again and again",
+        describes: "the primary has too many connections, or repeatedly responds slowly",
         applies: saturated,
         says: sentences::saturated,
     },
-    // Dead: by far the rarest, and the only class that is repaired. Without replicas, then without a usable one, so
-    // that the two rows below them know that somebody can be promoted.
+    // The rows for a dead primary. Those without a reachable replica come first, so that the two rows that
+    // start a failover can assume a candidate.
     Row {
         code: Code::DeadPrimaryWithoutReplicas,
         class: Class::None,
@@ -78,14 +76,14 @@ pub const ROWS: &[Row] = &[
         applies: |d| dead(d) && d.replicas.is_empty(),
         says: sentences::dead_without_replicas,
     },
-    // Class none although a new primary is needed: a node that reaches no member at all is more likely cut off than
-    // right, and its word must not help others to a majority.
+    // The class is `None` although a new primary is needed. A node that reaches no member at all is probably
+    // partitioned itself, so its verdict must not count towards a quorum.
     Row {
         code: Code::DeadPrimaryAndReplicas,
         class: Class::None,
         severity: Severity::Critical,
         repair: Repair::Nothing,
-        describes: "neither the primary nor any replica answers this node",
+        describes: "neither the primary nor any replica responds to this node",
         applies: |d| dead(d) && d.reached() == 0,
         says: sentences::dead_and_replicas,
     },
@@ -94,7 +92,8 @@ pub const ROWS: &[Row] = &[
         class: Class::Primary,
         severity: Severity::Critical,
         repair: Repair::ReplacePrimary,
-        describes: "the primary is dead; some replicas are unreachable, the others lost it",
+        describes: "the primary is dead; some replicas are unreachable, and the others have lost their \
+             connection to it",
         applies: |d| dead(d) && supported(d) && d.count(ReplicaSign::Unreachable) > 0,
         says: sentences::dead_and_some_replicas,
     },
@@ -103,27 +102,28 @@ pub const ROWS: &[Row] = &[
         class: Class::Primary,
         severity: Severity::Critical,
         repair: Repair::ReplacePrimary,
-        describes: "the primary is dead; all replicas answer, and none hears it",
+        describes: "the primary is dead; all replicas respond, and none receives from it",
         applies: |d| dead(d) && supported(d),
         says: sentences::dead,
     },
-    // Not proven dead. Stalled first: a server that greets is seen by this node, so it is not unreachable.
+    // In the next rows the primary is not proven dead. `StalledPrimary` is first, because a server that sends
+    // its handshake is not unreachable.
     Row {
         code: Code::StalledPrimary,
         class: Class::None,
         severity: Severity::Critical,
         repair: Repair::Nothing,
-        describes: "the primary greets and then does not answer",
+        describes: "the primary accepts connections but does not respond to queries",
         applies: |d| d.reach == Reach::Stalled,
         says: sentences::stalled,
     },
-    // The narrower of the two first.
+    // This row is a special case of the next one, so it comes first.
     Row {
         code: Code::UnreachablePrimaryWithLaggingReplicas,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "this node cannot reach the primary; its replicas claim to receive, and all lag",
+        describes: "this node cannot reach the primary; its replicas report a connection, but all of them lag",
         applies: |d| unreachable(d) && all_lag(d),
         says: sentences::unreachable_lagging,
     },
@@ -132,17 +132,17 @@ pub const ROWS: &[Row] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "this node cannot reach the primary, and nothing proves it dead",
+        describes: "this node cannot reach the primary, but there is no proof that it is dead",
         applies: unreachable,
         says: sentences::unreachable,
     },
-    // The primary lives. What it lost is worse than that it paused.
+    // The primary is alive. Having no working replica is worse than a brief stall, so that row comes first.
     Row {
         code: Code::AllPrimaryReplicasNotReplicating,
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "the primary answers, and no replica replicates from it",
+        describes: "the primary responds, but no replica replicates from it",
         applies: |d| {
             d.reach == Reach::Answering && !d.recovery_runs && !d.replicas.is_empty() && d.replicating() == 0
         },
@@ -153,20 +153,20 @@ pub const ROWS: &[Row] = &[
         class: Class::None,
         severity: Severity::Info,
         repair: Repair::Nothing,
-        describes: "the primary was silent, or is, for less than a verdict needs",
+        describes: "the primary is or was unresponsive, too briefly to count as a failure",
         applies: paused,
         says: sentences::paused,
     },
 ];
 
-/// What stands beside a failure, or alone.
+/// Problems that are reported in addition to a failure, or without one.
 pub const STRUCTURE_ROWS: &[Row] = &[
     Row {
         code: Code::ReadOnlyPrimary,
         class: Class::Settings,
         severity: Severity::Critical,
         repair: Repair::OpenPrimary,
-        describes: "the primary refuses writes though nobody asked it to",
+        describes: "the primary is unexpectedly read-only",
         applies: |d| !d.recovery_runs && d.facts.is_some_and(|f| !f.writable()),
         says: sentences::read_only,
     },
@@ -175,7 +175,7 @@ pub const STRUCTURE_ROWS: &[Row] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "the primary has no replica in service: nobody could take over",
+        describes: "the primary has no replica in service, so it cannot fail over",
         applies: |d| d.reach == Reach::Answering && d.replicas.is_empty() && !d.recovery_runs,
         says: sentences::without_replicas,
     },
@@ -184,28 +184,24 @@ pub const STRUCTURE_ROWS: &[Row] = &[
         class: Class::None,
         severity: Severity::Critical,
         repair: Repair::Nothing,
-        describes: "a replica lacks what it wrote itself as the primary, and no source ever sends that",
+        describes: "a replica lacks transactions that it wrote as the primary; replication will never resend them",
         applies: |d| !d.recovery_runs && !d.lost_their_own().is_empty(),
         says: sentences::lost_their_own,
     },
 ];
 
-/// What a code means, whichever table its row stands in.
+/// The properties of a problem code, from either table.
 #[derive(Debug, Clone, Copy)]
 pub struct Meaning {
-    /// The code.
     pub code: Code,
-    /// What kind of repair it needs, or `None`.
     pub class: Class,
-    /// How loudly it is shown.
     pub severity: Severity,
-    /// What is done about it.
     pub repair: Repair,
-    /// In words.
+    /// A general description.
     pub describes: &'static str,
 }
 
-/// Every row of both tables.
+/// Returns the properties of every code in both tables.
 pub fn meanings() -> impl Iterator<Item = Meaning> {
     macro_rules! meaning {
         () => {
@@ -221,18 +217,18 @@ pub fn meanings() -> impl Iterator<Item = Meaning> {
     ROWS.iter().chain(STRUCTURE_ROWS).map(meaning!()).chain(members::rows().map(meaning!()))
 }
 
-/// What a code means. Total.
+/// Returns the properties of a code.
 pub fn meaning(code: Code) -> Meaning {
-    meanings().find(|row| row.code == code).expect("each code has a row: tested")
+    meanings().find(|row| row.code == code).expect("every code has a row")
 }
 
-/// What is done about a code. Total.
+/// Returns the automatic action for a code.
 pub fn repair(code: Code) -> Repair {
     meaning(code).repair
 }
 
-/// Not answering for as long as its kind of evidence asks for, and heard by no replica. A server that still greets
-/// is dead only where a replica lost it.
+/// Returns whether the primary has been unresponsive for as long as the kind of evidence requires, and no
+/// replica receives from it. A primary that still sends its handshake is dead only if a replica has lost it.
 fn dead(d: &Derived<'_>) -> bool {
     let quiet = match d.reach {
         Reach::Gone { .. } => d.hard() || d.silent_long(),
@@ -243,19 +239,21 @@ fn dead(d: &Derived<'_>) -> bool {
     quiet && (!d.heard_by_any || planted(Mistake::ReplicasNotHeard))
 }
 
-/// What the replicas say makes it a failure: one lost the primary, or none can say anything. A replica that claims
-/// to be connected without proof stands against it alone, and so does a way to the server that this node lacks.
+/// Returns whether the replicas support the failure: one has lost the primary, or none has any evidence.
+/// Unless one has lost it, an unconfirmed connection or a network error on this node speaks against the
+/// failure.
 fn supported(d: &Derived<'_>) -> bool {
-    let own_trouble = matches!(d.reach, Reach::Silent { trouble: Some(_) });
-    let nobody_can_say = d.count(ReplicaSign::Unproven) == 0 && !own_trouble;
-    d.count(ReplicaSign::Lost) > 0 || nobody_can_say
+    let may_be_local_fault = matches!(d.reach, Reach::Silent { trouble: Some(_) });
+    let nothing_contradicts = d.count(ReplicaSign::Unproven) == 0 && !may_be_local_fault;
+    d.count(ReplicaSign::Lost) > 0 || nothing_contradicts
 }
 
 fn unreachable(d: &Derived<'_>) -> bool {
     d.unreached() && (d.silent_long() || d.heard_by_any)
 }
 
-/// Every replica lags. Configured delay looks like lag, so it counts only where not all are delayed.
+/// Returns whether every replica lags. A configured delay looks like lag, so at least one replica must have
+/// no delay.
 fn all_lag(d: &Derived<'_>) -> bool {
     let lags = d.replicas.iter().all(|r| r.lag_s.is_some_and(|lag| lag > d.policy.lag_s));
     let undelayed = d.replicas.iter().any(|r| r.delay_s == 0);
@@ -263,7 +261,7 @@ fn all_lag(d: &Derived<'_>) -> bool {
 }
 
 fn saturated(d: &Derived<'_>) -> bool {
-    let full = d.facts.and_then(|f| f.connections).is_some_and(|(used, most)| most > 0 && used >= most);
+    let full = d.facts.and_then(|f| f.connections).is_some_and(|(used, max)| max > 0 && used >= max);
     let late = d.reach == Reach::Pausing && was_paused(d);
     d.reach == Reach::Saturated || full || late
 }
@@ -282,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_code_has_exactly_one_row_and_each_row_is_whole() {
+    fn each_code_has_exactly_one_row_with_a_description() {
         let all: Vec<Meaning> = meanings().collect();
         assert_eq!(all.len(), Code::ALL.len());
         for code in Code::ALL {
@@ -292,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn the_primary_class_and_no_other_has_its_primary_replaced() {
+    fn only_the_primary_class_causes_a_failover() {
         for code in Code::ALL {
             let replaced = repair(*code) == Repair::ReplacePrimary;
             assert_eq!(replaced, meaning(*code).class == Class::Primary, "{code}");

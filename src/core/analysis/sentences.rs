@@ -1,4 +1,4 @@
-//! The sentence of each problem: what a tired person needs to read, with its numbers. Decides nothing.
+//! The messages for the primary's problems.
 
 use super::{
     ReplicaSign,
@@ -10,7 +10,10 @@ pub(super) fn wrong_identity(d: &Derived<'_>) -> String {
         Reach::WrongIdentity { seen } => seen.as_str(),
         _ => "another server",
     };
-    format!("at {} answers {seen}, not the primary ({})", d.primary.address, d.primary.identity)
+    format!(
+        "a different server ({seen}) responds at the address of primary {} (expected {})",
+        d.primary.address, d.primary.identity
+    )
 }
 
 pub(super) fn login_failed(d: &Derived<'_>) -> String {
@@ -18,20 +21,20 @@ pub(super) fn login_failed(d: &Derived<'_>) -> String {
         Reach::LoginFailed { why } => why.as_str(),
         _ => "",
     };
-    format!("primary {} lives, but this node cannot use it: {why}", d.primary.address)
+    format!("primary {} is alive, but this node cannot log in or lacks a grant: {why}", d.primary.address)
 }
 
 pub(super) fn saturated(d: &Derived<'_>) -> String {
     let connections = d.facts.and_then(|f| f.connections);
     match (&d.reach, connections) {
         (Reach::Saturated, _) => {
-            format!("primary {} says \"too many connections\": it lives, and is full", d.primary.address)
+            format!("primary {} is alive but rejects logins with \"too many connections\"", d.primary.address)
         }
-        (Reach::Answering, Some((used, most))) => {
-            format!("primary {} uses {used} of {most} connections", d.primary.address)
+        (Reach::Answering, Some((used, max))) => {
+            format!("primary {} uses {used} of {max} connections", d.primary.address)
         }
         _ => format!(
-            "primary {} answers late: silent for {} ms now, and for {} ms a moment ago",
+            "primary {} is slow: no response for {} ms now, and for {} ms shortly before",
             d.primary.address,
             silent_ms(d),
             d.recent_pause_ms
@@ -44,7 +47,12 @@ pub(super) fn dead_without_replicas(d: &Derived<'_>) -> String {
 }
 
 pub(super) fn dead_and_replicas(d: &Derived<'_>) -> String {
-    format!("{}; of {} none answers either", primary(d), replicas(d))
+    let none = if d.replicas.len() == 1 {
+        "its replica does not respond".to_owned()
+    } else {
+        format!("none of {} responds", replicas(d))
+    };
+    format!("{}; {none} either", primary(d))
 }
 
 pub(super) fn dead_and_some_replicas(d: &Derived<'_>) -> String {
@@ -52,40 +60,40 @@ pub(super) fn dead_and_some_replicas(d: &Derived<'_>) -> String {
     match behind {
         0 => dead(d),
         _ => format!(
-            "{}; none of its replicas answers either, and {behind} behind them lost their sources",
+            "{}; none of its direct replicas responds either, and {behind} second-tier replica(s) \
+             lost their source",
             primary(d)
         ),
     }
 }
 
 pub(super) fn dead(d: &Derived<'_>) -> String {
-    format!("{}; of {} {}", primary(d), replicas(d), signs(d))
+    format!("{}; {}", primary(d), signs(d))
 }
 
 pub(super) fn stalled(d: &Derived<'_>) -> String {
     format!(
-        "primary {} greets and has not answered for {} ms; of {} {}",
+        "primary {} accepts connections but has not responded to queries for {} ms; {}",
         d.primary.address,
         silent_ms(d),
-        replicas(d),
         signs(d)
     )
 }
 
 pub(super) fn unreachable_lagging(d: &Derived<'_>) -> String {
     let least = d.replicas.iter().filter_map(|r| r.lag_s).min().unwrap_or(0);
-    format!("{}; of {} each lags by {least} s or more", primary(d), replicas(d))
+    format!("{}; every replica lags by {least} s or more", primary(d))
 }
 
 pub(super) fn unreachable(d: &Derived<'_>) -> String {
     let advice = match d.needs_witness() {
         true => {
-            ": their heartbeat is too long to prove that it lives (set SOURCE_HEARTBEAT_PERIOD / \
-                 MASTER_HEARTBEAT_PERIOD to 0.5 s)"
+            "; the heartbeat period is too long to confirm that the primary is alive (set \
+             SOURCE_HEARTBEAT_PERIOD / MASTER_HEARTBEAT_PERIOD to 0.5 s)"
         }
         false => "",
     };
-    format!("{}; of {} {}{advice}", primary(d), replicas(d), signs(d))
+    format!("{}; {}{advice}", primary(d), signs(d))
 }
 
 pub(super) fn none_replicates(d: &Derived<'_>) -> String {
@@ -93,7 +101,8 @@ pub(super) fn none_replicates(d: &Derived<'_>) -> String {
     let receiving = d.replicas.iter().filter(|r| r.receives).count();
     let applying = d.replicas.iter().filter(|r| r.applies).count();
     format!(
-        "primary {} answers, and of {} none replicates: {reached} reached, {receiving} receiving, {applying} applying",
+        "primary {} responds, but no replica is replicating (of {}: {reached} reachable, {receiving} \
+         with a running IO thread, {applying} with a running SQL thread)",
         d.primary.address,
         replicas(d)
     )
@@ -102,10 +111,10 @@ pub(super) fn none_replicates(d: &Derived<'_>) -> String {
 pub(super) fn paused(d: &Derived<'_>) -> String {
     match &d.reach {
         Reach::Answering => {
-            format!("primary {} was silent for {} ms a moment ago", d.primary.address, d.recent_pause_ms)
+            format!("primary {} recently did not respond for {} ms", d.primary.address, d.recent_pause_ms)
         }
-        Reach::Gone { .. } => format!("{}; too early to judge", primary(d)),
-        _ => format!("primary {} has been silent for {} ms", d.primary.address, silent_ms(d)),
+        Reach::Gone { .. } => format!("{}; too early for a verdict", primary(d)),
+        _ => format!("primary {} has not responded for {} ms", d.primary.address, silent_ms(d)),
     }
 }
 
@@ -124,7 +133,7 @@ pub(super) fn read_only(d: &Derived<'_>) -> String {
         .flatten()
         .flatten()
         .collect();
-    format!("primary {} refuses writes: {} on", d.primary.address, switches.join(", "))
+    format!("primary {} rejects writes: {} is ON", d.primary.address, switches.join(", "))
 }
 
 pub(super) fn without_replicas(d: &Derived<'_>) -> String {
@@ -138,22 +147,25 @@ pub(super) fn lost_their_own(d: &Derived<'_>) -> String {
         .map(|(replica, lost)| format!("{} lacks {lost}", replica.member.address))
         .collect();
     format!(
-        "{}, which it wrote itself and primary {} has: no source sends it that, it has to be built anew",
+        "{}, which it wrote itself and primary {} has; replication will not resend these \
+         transactions, so rebuild the replica",
         each.join("; "),
         d.primary.address
     )
 }
 
-/// The primary's part of a sentence.
+/// Describes the primary's failure, as the first part of a message.
 fn primary(d: &Derived<'_>) -> String {
     let address = &d.primary.address;
     match (&d.reach, d.silent_ms) {
-        (Reach::Gone { how }, Some(ms)) => format!("primary {address}: {how}, last answer {ms} ms ago"),
-        (Reach::Gone { how }, None) => format!("primary {address}: {how}"),
-        (Reach::Silent { trouble: Some(why) }, _) => {
-            format!("primary {address} not reached for {} ms ({why})", silent_ms(d))
+        (Reach::Gone { how }, Some(ms)) => {
+            format!("primary {address} is down ({how}, last response {ms} ms ago)")
         }
-        _ => format!("primary {address} silent for {} ms", silent_ms(d)),
+        (Reach::Gone { how }, None) => format!("primary {address} is down ({how})"),
+        (Reach::Silent { trouble: Some(why) }, _) => {
+            format!("primary {address} has been unreachable for {} ms ({why})", silent_ms(d))
+        }
+        _ => format!("primary {address} has not responded for {} ms", silent_ms(d)),
     }
 }
 
@@ -168,27 +180,35 @@ fn replicas(d: &Derived<'_>) -> String {
     }
 }
 
-/// What the replicas say, counted: `2 lost it, 1 unreachable`.
+/// Summarizes the replicas' evidence, such as `of its 3 replicas, 2 have lost their connection to it, 1 is
+/// unreachable`.
 fn signs(d: &Derived<'_>) -> String {
-    let named = [
-        (ReplicaSign::Lost, "lost it"),
-        (ReplicaSign::Connected, "still receive from it"),
-        (ReplicaSign::Unproven, "claim to be connected without proof"),
-        (ReplicaSign::Stopped, "say nothing (not receiving from it)"),
-        (ReplicaSign::Unreachable, "unreachable"),
+    // Each kind of evidence with its singular and its plural phrase.
+    let phrases = [
+        (ReplicaSign::Lost, "has lost its connection to it", "have lost their connection to it"),
+        (ReplicaSign::Connected, "still receives from it", "still receive from it"),
+        (ReplicaSign::Unproven, "reports an unconfirmed connection", "report an unconfirmed connection"),
+        (ReplicaSign::Stopped, "was not replicating from it", "were not replicating from it"),
+        (ReplicaSign::Unreachable, "is unreachable", "are unreachable"),
     ];
-    let counted: Vec<String> = named
+    let counted: Vec<(usize, &str)> = phrases
         .into_iter()
-        .map(|(sign, words)| (d.count(sign), words))
+        .map(|(sign, singular, plural)| (d.count(sign), if d.count(sign) == 1 { singular } else { plural }))
         .filter(|(count, _)| *count > 0)
-        .map(|(count, words)| format!("{count} {words}"))
         .collect();
-    match (counted.is_empty(), d.heard_by_any) {
-        (true, _) => "none is in service".into(),
-        // A replica that is not counted (downtime) is heard all the same.
-        (_, true) if d.count(ReplicaSign::Connected) == 0 => {
-            format!("{}, and one out of service still receives from it", counted.join(", "))
+    let summary = match counted[..] {
+        [] => return "no replica is in service".into(),
+        [(1, phrase)] => format!("its only replica {phrase}"),
+        [(count, phrase)] => format!("all {count} replicas {phrase}"),
+        _ => {
+            let each: Vec<String> =
+                counted.iter().map(|(count, phrase)| format!("{count} {phrase}")).collect();
+            format!("of {}, {}", replicas(d), each.join(", "))
         }
-        _ => counted.join(", "),
+    };
+    // A replica in downtime is not counted above, but it still proves that the primary is alive.
+    match d.heard_by_any && d.count(ReplicaSign::Connected) == 0 {
+        true => format!("{summary}, but an out-of-service replica still receives from it"),
+        false => summary,
     }
 }

@@ -1,4 +1,5 @@
-//! Sources of other replicas that are dead, as one node sees it. Nothing but new places for their replicas helps those.
+//! Finds the intermediate sources that are dead according to one node. Their replicas must be moved to
+//! another source.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::{
     model::server::ServerId,
 };
 
-/// Members that are not the primary, have replicas, do not answer, and send to none of those either.
+/// Returns the intermediate sources that do not respond and from which no reachable replica receives.
 pub fn dead(view: &View<'_>) -> BTreeSet<ServerId> {
     let members = view.cluster.members.values();
     members.filter(|member| is_dead(view, member)).map(|member| member.server.clone()).collect()
@@ -23,12 +24,12 @@ fn is_dead(view: &View<'_>, member: &Member) -> bool {
         return false;
     }
     let server = Server::of(view, None, member);
-    // A standing order on it waits until it is heard of, and its replicas need not.
-    // Downtime is about the source alone: its replicas still need transactions.
+    // A rejoin task on the source is no obstacle: it waits for the source to return, and the replicas should
+    // not. Neither is a downtime, because the replicas still need transactions.
     let is_left_alone = server.recovery_runs || member.state != MemberState::Normal;
     if is_left_alone || !matches!(server.presence, Presence::Away { .. }) {
         return false;
     }
-    // Who still receives from it proves that it lives; who does not answer proves nothing.
+    // A replica that still receives proves that the source is alive. An unreachable replica proves nothing.
     !server.followers.is_empty() && server.receiving() == 0
 }

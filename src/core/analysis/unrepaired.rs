@@ -1,8 +1,8 @@
-//! Why nothing is done by itself about a problem. Each code without a repair has its reason.
+//! The reason why a problem code has no automatic repair.
 
 use super::{Code, Repair, rows};
 
-/// The end of a sentence that begins with *left to people*; `None` where something is done.
+/// Returns why a problem is left to operators, or `None` if it is repaired automatically.
 pub fn why(code: Code) -> Option<&'static str> {
     use Code::{
         AllPrimaryReplicasNotReplicating, AnotherGroupsCluster, BrokenReplica, ChangedReplica,
@@ -20,23 +20,23 @@ pub fn why(code: Code) -> Option<&'static str> {
     }
     Some(match code {
         DeadPrimaryAndReplicas | DeadPrimaryWithoutReplicas | DeadIntermediateSourceAndReplicas => {
-            "nobody can take over"
+            "no reachable server can take over"
         }
         UnreachablePrimary
         | UnreachablePrimaryWithLaggingReplicas
         | UnreachableIntermediateSource
         | UnreachableCoPrimary
-        | PausedPrimary => "its clients may be well",
-        SaturatedPrimary | SaturatedReplica => "the next server would be full",
-        StalledPrimary => "it may wake up and write",
+        | PausedPrimary => "its clients may be unaffected",
+        SaturatedPrimary | SaturatedReplica => "a replacement would be overloaded too",
+        StalledPrimary => "it may resume and write",
         LoginFailed | ReplicaLoginFailed | MissingGrant | ReplicationAccountRefused => {
-            "accounts are people's"
+            "Quorate does not change accounts"
         }
         PrimaryIdentityChanged | ChangedReplica | AnotherGroupsCluster | MovedByOthers | UnclearPrimary => {
-            "people know who is right"
+            "only an operator knows what is intended"
         }
-        AllPrimaryReplicasNotReplicating | StoppedReplica | UnfollowedSource => "it may be on purpose",
-        BrokenReplica | ErrantReplica | ReplicaLostItsOwn | QuarantinedServer => "data may differ",
+        AllPrimaryReplicasNotReplicating | StoppedReplica | UnfollowedSource => "it may be intentional",
+        BrokenReplica | ErrantReplica | ReplicaLostItsOwn | QuarantinedServer => "the data may have diverged",
         PrimaryWithoutReplicas
         | NobodyToPromote
         | NoLoggingReplicas
@@ -44,11 +44,11 @@ pub fn why(code: Code) -> Option<&'static str> {
         | DifferentBinlogFormats
         | DifferentSeries
         | DifferentGtidModes
-        | SemiSyncFellBack => "settings are people's",
-        UnreachableReplica | ReplacedPrimary | UnseenServer => "it must be started, or reached",
-        LaggingReplica => "it is at work already",
-        MemberOfServerGroup => "its own group repairs it",
-        FailingSink => "it is told again and again",
+        | SemiSyncFellBack => "Quorate does not change this configuration",
+        UnreachableReplica | ReplacedPrimary | UnseenServer => "the server must be started or made reachable",
+        LaggingReplica => "it is already catching up",
+        MemberOfServerGroup => "its own replication group repairs it",
+        FailingSink => "the delivery is retried",
         Code::UnknownSemiSyncReplica => "Quorate cannot read it",
         Code::StalledReplica => "the cause is on its host",
         Code::ScheduledEventsUnknown => "running the wrong event changes data",
