@@ -1,4 +1,4 @@
-//! Making a server refuse client writes, however it is blocked, and the way back.
+//! Makes a server reject client writes, even when sessions block that, and makes it writable again.
 
 use std::time::Duration;
 
@@ -24,14 +24,14 @@ use crate::{
     session::ResultSet,
 };
 
-/// `lock_wait_timeout` of a first, polite attempt, seconds: the shortest there is.
+/// The `lock_wait_timeout` of each attempt to set read-only. One second is the minimum.
 const LOCK_WAIT_S: u64 = 1;
 /// Lock wait timeout exceeded.
 const LOCK_WAIT_OVER: u16 = 1205;
-/// Pause between two looks at sessions that are being killed.
+/// Polling interval for sessions that are being killed.
 const LOOK_AFTER: Duration = Duration::from_millis(5);
 
-/// Statements that switch client writes off.
+/// Returns the statements that make the server read-only.
 fn read_only_on(flavor: Flavor, lock_wait_s: u64) -> Vec<String> {
     let switch = match flavor {
         Flavor::MySql => "SET GLOBAL super_read_only=ON",
@@ -44,24 +44,24 @@ fn is_fenced(facts: &ServerFacts) -> bool {
     facts.read_only && facts.super_read_only != Some(false)
 }
 
-/// What is asked behind a fence, in the same round trip: what it does not hold.
+/// Returns the queries that follow a fence in the same round trip. They find what read-only does not stop.
 fn questions(run: &Run<'_>) -> Vec<&'static str> {
-    let mut questions = vec![sessions::xa_question(run.flavor())];
+    let mut queries = vec![sessions::xa_question(run.flavor())];
     if run.flavor() == Flavor::MariaDb {
-        questions.extend(events::questions(run));
+        queries.extend(events::questions(run));
     }
-    questions
+    queries
 }
 
-/// Names prepared XA transactions, and stops scheduled events, by the `answers` to [`questions`]; whether there were any of these.
-/// What a replica does by itself is its own.
+/// Reports prepared XA transactions and disables scheduled events, given the results of [`questions`].
+/// Returns whether any event was enabled. A replica's events are left alone, because they are local to it.
 async fn hold_the_rest(
     run: &mut Run<'_>,
     facts: &ServerFacts,
-    answers: &[ResultSet],
+    results: &[ResultSet],
     may_log: bool,
 ) -> Result<bool, StepEnd> {
-    let Some((prepared, running)) = answers.split_first() else { return Ok(false) };
+    let Some((prepared, running)) = results.split_first() else { return Ok(false) };
     if let Some(prepared) = sessions::prepared_xa(run, prepared).await {
         run.note(prepared);
     }
@@ -76,25 +76,30 @@ fn fenced(facts: ServerFacts, killed: u32) -> StepEnd {
     StepEnd::Done(StepReport { facts: Some(Box::new(facts)), killed, ..StepReport::default() })
 }
 
-/// Switches client writes off, politely: gives up after `lock_wait_s` and kills nobody.
+/// Makes the server read-only without killing any session. Gives up after `lock_wait_s`.
 pub(super) async fn make_read_only(run: &mut Run<'_>, lock_wait_s: u64) -> Result<StepEnd, StepEnd> {
-    let questions = questions(run);
-    match run.change_and_ask_all(&read_only_on(run.flavor(), lock_wait_s), &questions).await {
-        // The next primary waits for all that is written here until the facts are read.
-        Ok((after, answers)) if is_fenced(&after) => {
-            match hold_the_rest(run, &after, &answers, true).await? {
+    let queries = questions(run);
+    match run.change_and_ask_all(&read_only_on(run.flavor(), lock_wait_s), &queries).await {
+        // The next primary will wait for everything written here before the facts are read, so logging is
+        // safe.
+        Ok((after, results)) if is_fenced(&after) => {
+            match hold_the_rest(run, &after, &results, true).await? {
                 true => Ok(done(events::see_ended(run, Duration::from_secs(lock_wait_s)).await?)),
                 false => Ok(done(after)),
             }
         }
-        Ok(_) => Err(run.unknown("switched on, but the server says that it is not".to_owned())),
+        Ok(_) => {
+            Err(run.unknown("read-only was set, but the server still reports that it is writable".to_owned()))
+        }
         Err(Stopped::At(1, error)) if error.code() == Some(LOCK_WAIT_OVER) => {
             let facts = run.facts().await?;
             match is_fenced(&facts) || facts.read_only {
-                true => Err(run.unknown(format!("it is read-only only in part: {error}"))),
-                // The session variable is no change of the server.
+                true => Err(run.unknown(format!("the server is only partly read-only: {error}"))),
+                // Only a session variable was set, so the server is unchanged.
                 false => Err(StepEnd::Refused {
-                    why: format!("running statements or commits did not end within {lock_wait_s} s: {error}"),
+                    why: format!(
+                        "running statements or commits did not finish within {lock_wait_s} s: {error}"
+                    ),
                 }),
             }
         }
@@ -102,19 +107,20 @@ pub(super) async fn make_read_only(run: &mut Run<'_>, lock_wait_s: u64) -> Resul
     }
 }
 
-/// Switches client writes on, where it has executed all of `must_hold`. It is read for that only where its session is younger
-/// than the last reading that showed it: a machine that lost its power meanwhile may have lost a part (no `sync_binlog=1`).
+/// Makes the server writable if it has executed all of `must_hold`. The check is skipped if this session has
+/// already seen that. On a new session it is repeated, because a power failure can lose transactions without
+/// `sync_binlog=1`.
 pub(super) async fn make_writable(run: &mut Run<'_>, must_hold: &GtidSet) -> Result<StepEnd, StepEnd> {
     if !run.has_seen_executed(must_hold) && !planted(Mistake::ShortenedCandidatePromoted) {
         let lost = must_hold.subtract(&run.facts().await?.executed);
         if !lost.is_empty() {
-            return Err(
-                run.refuse(format!("it lacks {lost}, which it must hold: it lost that since it was drained"))
-            );
+            return Err(run.refuse(format!(
+                "it has lost the required transactions {lost} since it applied its relay log"
+            )));
         }
     }
-    // On MySQL this switches super_read_only off too (MySQL 8.4 manual, 7.1.8). A replica may be guarded by read-only transactions
-    // besides; MariaDB lets only SUPER change that.
+    // On MySQL this also switches `super_read_only` off (MySQL 8.4 manual, 7.1.8). A replica may additionally
+    // be protected by `transaction_read_only`. On MariaDB only SUPER may change that.
     let mut statements = vec!["SET GLOBAL read_only=OFF".to_owned()];
     if run.flavor() == Flavor::MySql {
         statements.insert(0, "SET GLOBAL transaction_read_only=OFF".to_owned());
@@ -122,39 +128,44 @@ pub(super) async fn make_writable(run: &mut Run<'_>, must_hold: &GtidSet) -> Res
     let after = open(run, &statements).await?;
     match after.writable() {
         true => Ok(done(after)),
-        false => Err(run.unknown("read_only is off, but offline_mode keeps clients out".to_owned())),
+        false => Err(run.unknown("read_only is off, but offline_mode still rejects clients".to_owned())),
     }
 }
 
-/// Does `statements`, which open the server to writes, and wakes the scheduled events that a fence had stopped there.
+/// Runs `statements`, which make the server writable, and enables the scheduled events that a fence had
+/// disabled.
 async fn open(run: &mut Run<'_>, statements: &[String]) -> Result<ServerFacts, StepEnd> {
     if run.flavor() == Flavor::MySql {
         return run.change_all(statements).await;
     }
-    let opened = run.change_and_ask_all(statements, &[events::STOPPED_HERE]).await;
-    let (after, answers) = opened.map_err(|stopped| run.ended(stopped))?;
-    if let Some(stopped) = answers.first().filter(|_| after.writable()) {
+    let response = run.change_and_ask_all(statements, &[events::STOPPED_HERE]).await;
+    let (after, results) = response.map_err(|stopped| run.ended(stopped))?;
+    if let Some(stopped) = results.first().filter(|_| after.writable()) {
         events::wake(run, stopped).await?;
     }
     Ok(after)
 }
 
-/// Fences the server. The polite attempt is one round trip: sent to a frozen server it lands when that thaws, unless
-/// commits wait there.
+/// Fences the server. The first attempt kills no session and is a single round trip, so a frozen server
+/// applies it when it resumes, unless commits are waiting there.
 pub(super) async fn fence(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
     let mut statements = read_only_on(run.flavor(), LOCK_WAIT_S);
     if let Some(names) = run.profile()?.semi_source {
         statements.insert(0, guard_against_waiting(run, names));
     }
-    let questions = questions(run);
-    let waiting = match run.change_and_ask_all(&statements, &questions).await {
-        Ok((after, answers)) if is_fenced(&after) => {
-            hold_the_rest(run, &after, &answers, false).await?;
+    let queries = questions(run);
+    let waiting = match run.change_and_ask_all(&statements, &queries).await {
+        Ok((after, results)) if is_fenced(&after) => {
+            hold_the_rest(run, &after, &results, false).await?;
             return end_clients(run, after, 0).await;
         }
-        Ok(_) => return Err(run.unknown("switched on, but the server says that it is not".to_owned())),
+        Ok(_) => {
+            return Err(
+                run.unknown("read-only was set, but the server still reports that it is writable".to_owned())
+            );
+        }
         Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => {
-            run.note("commits were waiting for an acknowledgement");
+            run.note("commits were waiting for a semi-sync acknowledgement");
             true
         }
         Err(Stopped::At(_, error)) if error.code() == Some(LOCK_WAIT_OVER) => {
@@ -165,15 +176,15 @@ pub(super) async fn fence(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
     };
     match run.flavor() {
         Flavor::MySql => cut_off_mysql(run).await,
-        // After a polite attempt the blocker may be an idle session with a table lock: nothing in the process list
-        // tells, and there may be no time for a third attempt.
+        // If the first attempt timed out, the blocker may be an idle session with a table lock. The process
+        // list does not show that, and there may be no time for a third attempt, so all clients are killed.
         Flavor::MariaDb => cut_off_mariadb(run, !waiting).await,
     }
 }
 
-/// MariaDB's `read_only` binds no account with READ ONLY ADMIN, and which accounts have it may not be read with the
-/// documented grants: every client session is ended, so that whoever writes on must log in anew. MySQL's
-/// `super_read_only` binds everybody.
+/// Kills all client sessions on MariaDB. Its `read_only` does not stop accounts with READ ONLY ADMIN, and the
+/// documented grants cannot read which accounts have that, so any writer must at least log in again. MySQL's
+/// `super_read_only` stops every account.
 async fn end_clients(run: &mut Run<'_>, facts: ServerFacts, mut killed: u32) -> Result<StepEnd, StepEnd> {
     if run.flavor() == Flavor::MariaDb {
         let clients = sessions::clients(run).await?;
@@ -182,8 +193,9 @@ async fn end_clients(run: &mut Run<'_>, facts: ServerFacts, mut killed: u32) -> 
     Ok(fenced(facts, killed))
 }
 
-/// MySQL: clients are cut by `offline_mode` without an OK, and only when none is left to hear one is semi-sync
-/// switched off, which ends the waits (measured on 9.7: KILL alone leaves them waiting, with their lock).
+/// Fences a blocked MySQL server. `offline_mode` disconnects the clients without an OK. Only when none is
+/// left to receive one is semi-sync disabled, which ends the waits. (Measured on 9.7: after KILL alone the
+/// commits keep waiting and keep their lock.)
 async fn cut_off_mysql(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
     run.change_all(&["SET GLOBAL offline_mode=ON".to_owned()]).await?;
     run.note("offline_mode is on until the server is rejoined or unfenced");
@@ -194,45 +206,55 @@ async fn cut_off_mysql(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
         statements.push(format!("SET GLOBAL {}_enabled=OFF", names.source()));
     }
     statements.extend(read_only_on(Flavor::MySql, LOCK_WAIT_S));
-    let questions = questions(run);
+    let queries = questions(run);
     loop {
-        match run.change_and_ask_all(&statements, &questions).await {
-            Ok((after, answers)) if is_fenced(&after) => {
-                hold_the_rest(run, &after, &answers, false).await?;
+        match run.change_and_ask_all(&statements, &queries).await {
+            Ok((after, results)) if is_fenced(&after) => {
+                hold_the_rest(run, &after, &results, false).await?;
                 return Ok(fenced(after, killed));
             }
-            Ok(_) => return Err(run.unknown("switched on, but the server says that it is not".to_owned())),
+            Ok(_) => {
+                return Err(run.unknown(
+                    "read-only was set, but the server still reports that it is writable".to_owned(),
+                ));
+            }
             Err(Stopped::At(_, error)) if error.code() == Some(LOCK_WAIT_OVER) && !run.left().is_zero() => {}
             Err(stopped) => return Err(run.ended(stopped)),
         }
     }
 }
 
-/// MariaDB: KILL CONNECTION releases a waiting commit without an acknowledgement (KILL QUERY would send one).
-async fn cut_off_mariadb(run: &mut Run<'_>, mut everybody: bool) -> Result<StepEnd, StepEnd> {
-    let (mut killed, questions) = (0, questions(run));
+/// Fences a blocked MariaDB server. `KILL CONNECTION` ends a waiting commit without an OK, whereas `KILL
+/// QUERY` would send one.
+async fn cut_off_mariadb(run: &mut Run<'_>, mut kill_all: bool) -> Result<StepEnd, StepEnd> {
+    let (mut killed, queries) = (0, questions(run));
     loop {
         let clients = sessions::clients(run).await?;
-        let chosen = |client: &Client| !client.is_killed() && (everybody || client.is_writer());
+        let chosen = |client: &Client| !client.is_killed() && (kill_all || client.is_writer());
         killed += sessions::kill(run, &sessions::ids(&clients, chosen)).await?.done;
         write_probe::kill_hung(run).await?;
         release_applier(run).await?;
-        match run.change_and_ask_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &questions).await {
-            Ok((after, answers)) if is_fenced(&after) => {
-                hold_the_rest(run, &after, &answers, false).await?;
+        match run.change_and_ask_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &queries).await {
+            Ok((after, results)) if is_fenced(&after) => {
+                hold_the_rest(run, &after, &results, false).await?;
                 return end_clients(run, after, killed).await;
             }
-            Ok(_) => return Err(run.unknown("switched on, but the server says that it is not".to_owned())),
+            Ok(_) => {
+                return Err(run.unknown(
+                    "read-only was set, but the server still reports that it is writable".to_owned(),
+                ));
+            }
             Err(Stopped::At(_, error)) if error.code() == Some(LOCK_WAIT_OVER) && !run.left().is_zero() => {
-                everybody = true;
+                kill_all = true;
             }
             Err(stopped) => return Err(run.ended(stopped)),
         }
     }
 }
 
-/// Sees that every client session is gone or being killed; kills those that `offline_mode` spares. A session that
-/// may not be killed is let pass while it is idle: it hears no OK, and its account is one that no fence binds.
+/// Waits until every client session is gone or being killed, and kills those that `offline_mode` spares. An
+/// idle session that this account may not kill is tolerated: it is not waiting for an OK, and no fence stops
+/// its account anyway.
 async fn see_clients_killed(run: &mut Run<'_>) -> Result<u32, StepEnd> {
     let mut killed = 0;
     let mut not_ours: Vec<u64> = Vec::new();
@@ -242,7 +264,7 @@ async fn see_clients_killed(run: &mut Run<'_>) -> Result<u32, StepEnd> {
         let alive = sessions::ids(&clients, |client| !client.is_killed() && !spared(client));
         if alive.is_empty() {
             if !not_ours.is_empty() {
-                run.note(format!("{}, and were idle: connections {not_ours:?}", sessions::NOT_KILLED));
+                run.note(format!("{}; these idle connections remain: {not_ours:?}", sessions::NOT_KILLED));
             }
             return Ok(killed);
         }
@@ -251,7 +273,7 @@ async fn see_clients_killed(run: &mut Run<'_>) -> Result<u32, StepEnd> {
         not_ours.extend(round.not_ours);
         not_ours.dedup();
         if run.left() <= LOOK_AFTER {
-            return Err(run.unknown(format!("{} client sessions are not seen killed", alive.len())));
+            return Err(run.unknown(format!("{} client sessions could not be confirmed killed", alive.len())));
         }
         tokio::time::sleep(LOOK_AFTER).await;
     }
@@ -271,7 +293,7 @@ pub(super) async fn unfence(
         check_acks(run, acks)?;
         let profile = with_source(run).await?;
         let names = source_names(run, &profile)?;
-        // Before the first write can be acknowledged.
+        // Semi-sync must be on before the first write can commit.
         statements.extend(enabling(&profile, names, acks));
     }
     statements.push("SET GLOBAL read_only=OFF".to_owned());
@@ -281,6 +303,8 @@ pub(super) async fn unfence(
     let after = open(run, &statements).await?;
     match after.writable() {
         true => Ok(done(after)),
-        false => Err(run.unknown("unfenced, but the server says that clients cannot write".to_owned())),
+        false => Err(run.unknown(
+            "the fence was removed, but the server reports that clients still cannot write".to_owned(),
+        )),
     }
 }

@@ -1,6 +1,8 @@
-//! The same place in the binlogs of two servers that have no GTIDs in common (Pseudo-GTID): behind a mark that the primary wrote and all
-//! who log what they apply have, so many of its transactions on. What a server wrote itself counts nowhere; behind what a third one
-//! wrote (a new primary, before its first mark) no place is known.
+//! Pseudo-GTID: finds the same event in the binlogs of two servers that share no GTIDs.
+//!
+//! The primary writes markers, which reach every replica that logs what it applies. A position is a marker
+//! plus the number of that primary's transactions after it. A server's own local writes are not counted.
+//! After a write by a third server (a new primary before its first marker), the position is unknown.
 
 use crate::{
     core::step::{Place, StepEnd, StepReport},
@@ -8,77 +10,80 @@ use crate::{
     session::{Row, literal},
 };
 
-/// Older binlogs than so many are not looked through.
+/// The number of most recent binlog files that are searched.
 const FILES_MAX: usize = 10;
-/// Events in one answer.
+/// The number of events per query.
 const AT_ONCE: usize = 5_000;
-/// The statement of a mark.
+/// The start of a marker statement.
 const DROP: &str = "drop view if exists ";
-/// How the names of marks begin, with what stands before them: this group's, orchestrator's own, and those of its recipes for an event.
+/// The recognized markers, as a suffix of the schema and a prefix of the view name: Quorate's, orchestrator's
+/// automatic ones, and those of the scheduled event that orchestrator documents.
 const MARKS: [(&str, &str); 3] =
     [("quorate.", "mark_"), ("_pseudo_gtid_.", "_asc:"), (".", "_pseudo_gtid_hint__")];
 
-/// A statement that is logged as it stands, whatever the format, and does nothing.
+/// Writes a marker. The statement changes nothing and is logged verbatim in every binlog format.
 pub(super) async fn mark(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     if !facts.writable() {
-        return Err(run.refuse("marks are written by a primary that takes writes"));
+        return Err(run.refuse("Pseudo-GTID markers can only be written on a writable primary"));
     }
     if !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
-        return Err(run.refuse("no mark is called so"));
+        return Err(
+            run.refuse("the name of a Pseudo-GTID marker may only contain letters, digits and underscores")
+        );
     }
     Ok(done(run.change_all(&[format!("DROP VIEW IF EXISTS quorate.`mark_{name}`")]).await?))
 }
 
-/// What is known while events go by.
+/// The state of a scan through binlog events.
 #[derive(Default)]
 struct Walk {
-    /// The last mark, and how many transactions of who wrote it came behind.
+    /// The last marker, and the number of its writer's transactions after it.
     last: Option<(String, u64)>,
-    /// `server_id` of who wrote it.
+    /// The `server_id` of that marker's writer.
     writer: u32,
-    /// `server_id` of whose binlogs these are.
+    /// The `server_id` of the server whose binlogs are scanned.
     own: u32,
-    /// Where the last event ended; `None` if the server did not say.
+    /// The end position of the last event, if the server reported it.
     end: Option<u64>,
 }
 
-/// Where a walk may end.
+/// The result of scanning one event.
 enum Step {
     On,
     Found(u64),
 }
 
 impl Walk {
-    /// `wanted`: a mark, and how many transactions behind it.
+    /// Scans one event. `wanted` is a marker and the number of transactions after it.
     fn take(&mut self, event: &Event, wanted: Option<&(String, u64)>) -> Step {
         let at_goal = |last: &Option<(String, u64)>| wanted.is_some() && last.as_ref() == wanted;
         if event.begins {
-            // The one behind the place begins here.
+            // The first transaction after the wanted position begins here.
             if at_goal(&self.last) {
                 return Step::Found(event.position);
             }
             match &mut self.last {
-                Some((_, behind)) if event.server_id == self.writer => *behind += 1,
+                Some((_, offset)) if event.server_id == self.writer => *offset += 1,
                 _ if event.server_id == self.own => {}
                 last => *last = None,
             }
         }
-        if let Some(mark) = &event.mark {
-            (self.last, self.writer) = (Some((mark.clone(), 0)), event.server_id);
+        if let Some(marker) = &event.mark {
+            (self.last, self.writer) = (Some((marker.clone(), 0)), event.server_id);
         }
         self.end = event.end;
         Step::On
     }
 }
 
-/// An event, as far as it matters here.
+/// The fields of a binlog event that the scan needs.
 struct Event {
     position: u64,
     /// `None` if `End_log_pos` is 0, as it is for most events inside a transaction on MariaDB 11.4 and later.
     end: Option<u64>,
     server_id: u32,
-    /// A transaction begins with it.
+    /// Whether the event starts a transaction.
     begins: bool,
     mark: Option<String>,
 }
@@ -96,7 +101,8 @@ impl Event {
     }
 }
 
-/// The name of the mark that a statement writes. No two may be called alike: a place would be found behind the wrong one.
+/// Returns the name of the marker that `statement` writes, if any. Only patterns with unique names count, or
+/// a position could be found after the wrong marker.
 fn marked(statement: &str) -> Option<String> {
     let statement = match statement.strip_prefix("use ") {
         Some(rest) => rest.split_once("; ")?.1,
@@ -105,27 +111,30 @@ fn marked(statement: &str) -> Option<String> {
     let (verb, rest) = statement.split_at_checked(DROP.len())?;
     let view = rest.split_whitespace().next().filter(|_| verb.eq_ignore_ascii_case(DROP))?.replace('`', "");
     let (schema, name) = view.split_at(view.find('.')? + 1);
-    let is_mark = MARKS.iter().any(|(ends, begins)| schema.ends_with(ends) && name.starts_with(begins));
-    is_mark.then(|| name.to_owned())
+    let is_marker = MARKS.iter().any(|(suffix, prefix)| schema.ends_with(suffix) && name.starts_with(prefix));
+    is_marker.then(|| name.to_owned())
 }
 
-/// Looks from the newest binlog backwards, each from its beginning.
+/// Finds the position `wanted`, or the marker position of the end of the binlogs. It scans from the newest
+/// file, and starts one file earlier each time until it has seen the marker.
 pub(super) async fn find(run: &mut Run<'_>, wanted: Option<&(String, u64)>) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     if !facts.log_bin || !facts.log_replica_updates && !facts.channels.is_empty() {
-        return Err(run.refuse("it does not log what it applies: it has no marks"));
+        return Err(
+            run.refuse("it has no Pseudo-GTID markers, because log_bin or log_replica_updates is off")
+        );
     }
     let files = run.ask("SHOW BINARY LOGS").await?;
     let rows = files.iter().flat_map(|set| set.rows());
     let files: Vec<String> = rows.filter_map(|row| row.get("log_name").map(str::to_owned)).collect();
-    // Transactions in files behind the one that is looked at: a mark may stand before them.
+    // The marker may be in an older file than the position, so each scan continues through all newer files.
     let mut found = None;
     let mut newer: Vec<(String, u64)> = Vec::new();
     for file in files.iter().rev().take(FILES_MAX) {
         newer.insert(0, (file.clone(), 4));
-        let mut walk = Walk { own: facts.identity.server_id, ..Walk::default() };
-        found = through(run, &newer, wanted, &mut walk).await?;
-        if found.is_some() || walk.last.is_some() && wanted.is_none_or(|(mark, _)| knows(&walk, mark)) {
+        let mut scan = Walk { own: facts.identity.server_id, ..Walk::default() };
+        found = through(run, &newer, wanted, &mut scan).await?;
+        if found.is_some() || scan.last.is_some() && wanted.is_none_or(|(marker, _)| knows(&scan, marker)) {
             break;
         }
     }
@@ -136,9 +145,9 @@ pub(super) async fn find(run: &mut Run<'_>, wanted: Option<&(String, u64)>) -> R
     Ok(end)
 }
 
-/// The mark was passed: what is looked for is behind the end.
-fn knows(walk: &Walk, mark: &str) -> bool {
-    walk.last.as_ref().is_some_and(|(last, _)| last == mark)
+/// Returns whether `marker` is the last one in the binlogs. The wanted position is then beyond their end.
+fn knows(scan: &Walk, marker: &str) -> bool {
+    scan.last.as_ref().is_some_and(|(last, _)| last == marker)
 }
 
 /// The start of one `SHOW BINLOG EVENTS` query.
@@ -156,16 +165,16 @@ impl Page {
     }
 }
 
-/// Through these binlogs, one after the other, to the place or to their end.
+/// Scans `files` in order, up to the wanted position or to their end.
 async fn through(
     run: &mut Run<'_>,
     files: &[(String, u64)],
     wanted: Option<&(String, u64)>,
-    walk: &mut Walk,
+    scan: &mut Walk,
 ) -> Result<Option<Place>, StepEnd> {
-    let place = |walk: &Walk, file: &str, position: u64| {
-        let (mark, behind) = walk.last.clone()?;
-        Some(Place { mark, behind, file: file.to_owned(), position })
+    let position_at = |scan: &Walk, file: &str, position: u64| {
+        let (marker, offset) = scan.last.clone()?;
+        Some(Place { mark: marker, behind: offset, file: file.to_owned(), position })
     };
     let mut last_file = "";
     for (file, from) in files {
@@ -177,8 +186,8 @@ async fn through(
             let events: Vec<Event> =
                 sets.iter().flat_map(|set| set.rows()).filter_map(|row| Event::read(&row)).collect();
             for event in events.iter().skip(usize::from(page.repeats_first)) {
-                if let Step::Found(position) = walk.take(event, wanted) {
-                    return Ok(place(walk, file, position));
+                if let Step::Found(position) = scan.take(event, wanted) {
+                    return Ok(position_at(scan, file, position));
                 }
             }
             match events.last() {
@@ -187,8 +196,8 @@ async fn through(
             }
         }
     }
-    let at_end = wanted.is_none() || walk.last.as_ref() == wanted;
-    Ok(walk.end.and_then(|end| place(walk, last_file, end)).filter(|_| at_end))
+    let at_end = wanted.is_none() || scan.last.as_ref() == wanted;
+    Ok(scan.end.and_then(|end| position_at(scan, last_file, end)).filter(|_| at_end))
 }
 
 #[cfg(test)]
@@ -199,7 +208,7 @@ mod tests {
         Event { position, end: Some(position + 10), server_id, begins, mark: mark.map(str::to_owned) }
     }
 
-    /// A mark of server 1, then two transactions of its with one of server 2 between them.
+    /// Returns a marker from server 1, then two of its transactions with one from server 2 in between.
     fn log() -> Vec<Event> {
         vec![
             event(100, 1, true, None),
@@ -215,25 +224,29 @@ mod tests {
     }
 
     #[test]
-    fn behind_what_a_third_server_wrote_no_place_is_known() {
-        let mut walk = on(3);
-        log().iter().for_each(|event| assert!(matches!(walk.take(event, None), Step::On)));
-        assert_eq!(walk.last, None);
+    fn position_is_unknown_after_a_third_servers_write() {
+        let mut scan = on(3);
+        log().iter().for_each(|event| assert!(matches!(scan.take(event, None), Step::On)));
+        assert_eq!(scan.last, None);
     }
 
     #[test]
-    fn a_place_is_found_again_where_the_server_itself_has_written_between() {
-        let mut walk = on(2);
-        log().iter().for_each(|event| assert!(matches!(walk.take(event, None), Step::On)));
-        assert_eq!((walk.last.clone(), walk.end), (Some(("mark_7".into(), 2)), Some(150)));
-        let at = |behind| {
-            let (mut walk, wanted) = (on(2), ("mark_7".to_owned(), behind));
-            log().iter().find_map(|event| match walk.take(event, Some(&wanted)) {
+    fn local_writes_are_not_counted() {
+        let mut scan = on(2);
+        log().iter().for_each(|event| assert!(matches!(scan.take(event, None), Step::On)));
+        assert_eq!((scan.last.clone(), scan.end), (Some(("mark_7".into(), 2)), Some(150)));
+        let at = |offset| {
+            let (mut scan, wanted) = (on(2), ("mark_7".to_owned(), offset));
+            log().iter().find_map(|event| match scan.take(event, Some(&wanted)) {
                 Step::Found(position) => Some(position),
                 Step::On => None,
             })
         };
-        assert_eq!((at(0), at(1), at(2)), (Some(120), Some(130), None), "the last place is the end");
+        assert_eq!(
+            (at(0), at(1), at(2)),
+            (Some(120), Some(130), None),
+            "the last position is the end of the binlog"
+        );
     }
 
     fn read(kind: &str, position: &str, end: &str) -> Event {
@@ -256,16 +269,20 @@ mod tests {
     }
 
     #[test]
-    fn marks_of_others_are_known() {
+    fn own_and_orchestrator_markers_are_recognized() {
         assert_eq!(marked("use `quorate`; DROP VIEW IF EXISTS `quorate`.`mark_17`"), Some("mark_17".into()));
         let theirs = "drop view if exists `meta`.`_pseudo_gtid_hint__asc:5:6`";
         assert_eq!(marked(theirs), Some("_pseudo_gtid_hint__asc:5:6".into()));
         let automatic = "drop view if exists `_pseudo_gtid_`.`_asc:5a64a70e:00000001:c7b8`";
-        assert_eq!(marked(automatic), Some("_asc:5a64a70e:00000001:c7b8".into()), "not by its schema");
+        assert_eq!(
+            marked(automatic),
+            Some("_asc:5a64a70e:00000001:c7b8".into()),
+            "the name excludes the schema"
+        );
     }
 
     #[test]
-    fn what_may_be_written_twice_is_no_mark() {
+    fn statements_that_may_repeat_are_not_markers() {
         for statement in [
             "BEGIN",
             "use `shop`; UPDATE mail SET `mark_read`=1",

@@ -20,7 +20,8 @@ pub(super) async fn purge(
             let needed = deleted.subtract(executed).subtract(&deleted.passed_at(executed));
             if !needed.is_empty() {
                 return Err(run.refuse(format!(
-                    "the delayed replica {replica} has not executed {needed}, which would be deleted; name an older binlog with --before"
+                    "the delayed replica {replica} has not executed {needed}, which would be \
+                     deleted. Name an older binlog with --before"
                 )));
             }
         }
@@ -35,5 +36,5 @@ async fn written_before(run: &mut Run<'_>, file: &str) -> Result<GtidSet, StepEn
     let list = events.find(|row| matches!(row.get("event_type"), Some("Previous_gtids" | "Gtid_list")));
     let set =
         list.and_then(|row| GtidSet::parse(run.flavor(), row.get("info")?.trim_matches(['[', ']'])).ok());
-    set.ok_or_else(|| run.refuse(format!("{file} does not say which transactions precede it")))
+    set.ok_or_else(|| run.refuse(format!("{file} does not list the transactions that precede it")))
 }

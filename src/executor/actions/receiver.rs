@@ -1,4 +1,4 @@
-//! Stopping and starting the receiver, and the statements that name a channel.
+//! Stops and starts the receiver, and builds the statements that refer to a channel.
 
 use super::sessions::{self, Others};
 use crate::{
@@ -16,13 +16,14 @@ use crate::{
 
 /// The channel does not exist (MySQL).
 const NO_SUCH_CHANNEL: u16 = 3074;
-/// There is no such connection (MariaDB), or the server is no replica at all.
+/// The named connection does not exist (MariaDB), or the server is not a replica.
 const NO_CONNECTION: [u16; 2] = [1617, 1200];
 
-/// Replication statements of one flavour and version. Every one names its channel.
+/// Builds replication statements for one flavor and version. Every statement names its channel.
 pub(super) struct Words {
     flavor: Flavor,
-    /// `REPLICA` since MySQL 8.0.22 (`START SLAVE` and its kin are gone in 8.4).
+    /// `REPLICA` since MySQL 8.0.22, otherwise `SLAVE`. MySQL 8.4 removed `START SLAVE` and the related
+    /// statements.
     noun: &'static str,
 }
 
@@ -32,7 +33,7 @@ impl Words {
         Self { flavor, noun: if new { "REPLICA" } else { "SLAVE" } }
     }
 
-    /// `START`/`STOP` of `thread` (`IO_THREAD`, `SQL_THREAD`, or both when empty).
+    /// Returns the `START` or `STOP` statement for `thread`: `IO_THREAD`, `SQL_THREAD`, or empty for both.
     pub(super) fn verb(&self, verb: &str, thread: &str, channel: &str) -> String {
         let (noun, name) = (self.noun, literal(channel));
         match self.flavor {
@@ -50,7 +51,7 @@ impl Words {
         }
     }
 
-    /// Throws the relay log away; the source stays.
+    /// Returns the statement that discards the relay log but keeps the source.
     pub(super) fn reset(&self, channel: &str) -> String {
         let (noun, name) = (self.noun, literal(channel));
         match self.flavor {
@@ -59,7 +60,7 @@ impl Words {
         }
     }
 
-    /// Forgets the source altogether.
+    /// Returns the statement that removes the channel.
     pub(super) fn reset_all(&self, channel: &str) -> String {
         let (noun, name) = (self.noun, literal(channel));
         match self.flavor {
@@ -75,100 +76,103 @@ impl Run<'_> {
     }
 }
 
-/// The channel of that name.
 pub(super) fn channel<'a>(facts: &'a ServerFacts, name: &str) -> Option<&'a Channel> {
     facts.channel(name)
 }
 
-/// Whether the server says that the channel is not there.
+/// Returns whether the error says that the channel does not exist.
 pub(super) fn is_no_channel(stopped: &Stopped) -> bool {
     let Stopped::At(_, error) = stopped else { return false };
     error.code().is_some_and(|code| code == NO_SUCH_CHANNEL || NO_CONNECTION.contains(&code))
 }
 
-/// Stops the receiver, for good: what another node had sent to start it again, before this recovery began, has landed by then
-/// or never will. The facts are those after that.
+/// Stops the receiver and makes sure that it stays stopped: any START that another node sent earlier has
+/// either run or never will. Returns the facts read after that.
 pub(super) async fn stop(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let others = Others::unless_gone(run);
-    let (facts, seen) = stop_once(run, name, &others).await?;
-    let (facts, killed) = others.end(run, facts, seen).await?;
+    let (facts, sessions) = stop_once(run, name, &others).await?;
+    let (facts, killed) = others.end(run, facts, sessions).await?;
     if killed == 0 {
         return Ok(done(facts));
     }
-    run.note(format!("ended {killed} executor sessions of other nodes"));
+    run.note(format!("killed {killed} executor session(s) of other nodes"));
     match channel(&facts, name).is_none_or(|channel| channel.receiver == Receiver::Stopped) {
         true => Ok(done(facts)),
         false => {
-            run.note("one of them had started the receiver again");
+            run.note("one of them had restarted the IO thread");
             Ok(done(stop_once(run, name, &others).await?.0))
         }
     }
 }
 
-/// The facts after the stop, and which sessions of other nodes were there.
+/// Stops the receiver. Returns the facts after the stop and the connection ids of other nodes' sessions.
 async fn stop_once(
     run: &mut Run<'_>,
     name: &str,
     others: &Others,
 ) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
-    let words = run.words()?;
+    let syntax = run.words()?;
     if run.flavor() == Flavor::MariaDb {
-        let (facts, seen) = others.look(run).await?;
-        let Some(channel) = channel(&facts, name) else { return Ok(nothing_received(run, facts, seen)) };
+        let (facts, sessions) = others.look(run).await?;
+        let Some(channel) = channel(&facts, name) else { return Ok(nothing_received(run, facts, sessions)) };
         if channel.receiver == Receiver::Stopped {
-            run.note("the receiver was stopped already");
-            return Ok((facts, seen));
+            run.note("the IO thread was already stopped");
+            return Ok((facts, sessions));
         }
         if !channel.applier_running && !is_applied(&facts, channel) {
-            // With the receiver running this keeps the relay log; after the stop it would delete it.
-            run.change_all(&[words.verb("START", "SQL_THREAD", name)]).await?;
-            run.note("started the applier first: relay log was not applied");
+            // While the receiver runs, this keeps the relay log. After the stop it would delete it.
+            run.change_all(&[syntax.verb("START", "SQL_THREAD", name)]).await?;
+            run.note("started the SQL thread first, because the relay log was not applied");
         }
     }
-    match others.after(run, &[words.verb("STOP", "IO_THREAD", name)]).await {
+    match others.after(run, &[syntax.verb("STOP", "IO_THREAD", name)]).await {
         Ok(after) => Ok(after),
         Err(stopped) if is_no_channel(&stopped) => {
-            let (facts, seen) = others.look(run).await?;
-            Ok(nothing_received(run, facts, seen))
+            let (facts, sessions) = others.look(run).await?;
+            Ok(nothing_received(run, facts, sessions))
         }
         Err(stopped) => Err(run.ended(stopped)),
     }
 }
 
-fn nothing_received(run: &mut Run<'_>, facts: ServerFacts, seen: Vec<u64>) -> (ServerFacts, Vec<u64>) {
-    run.note("there is no such channel: nothing is received");
-    (facts, seen)
+fn nothing_received(run: &mut Run<'_>, facts: ServerFacts, sessions: Vec<u64>) -> (ServerFacts, Vec<u64>) {
+    run.note("the replication channel does not exist, so nothing is being received");
+    (facts, sessions)
 }
 
-/// Starts the receiver, for good: no stop that another node had sent lands behind it.
+/// Starts the receiver and makes sure that no earlier STOP from another node can run afterwards.
 pub(super) async fn start(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let words = run.words()?;
+    let syntax = run.words()?;
     let facts = sessions::alone(run).await?;
     if channel(&facts, name).is_some_and(|channel| start_would_lose(run.flavor(), &facts, channel)) {
         return Err(run.refuse(
-            "both threads are stopped while relay log is not applied: MariaDB would delete it at the start",
+            "both replication threads are stopped with unapplied relay log, which MariaDB would \
+             delete when they start",
         ));
     }
-    let after = run.change_all(&[words.verb("START", "IO_THREAD", name)]).await?;
+    let after = run.change_all(&[syntax.verb("START", "IO_THREAD", name)]).await?;
     Ok(done(after))
 }
 
-/// Stops the receiver and starts it, in one round trip: whatever becomes of this node, the server goes on to the start.
-/// MariaDB deletes relay log when a receiver is started beside a stopped applier, which may stop by itself in between:
-/// so nothing may be left to apply.
+/// Stops and starts the receiver in one round trip, so that the start runs even if this node dies.
+///
+/// On MariaDB the relay log must be fully applied. The applier could fail between the two statements, and
+/// starting the receiver would then delete the relay log.
 pub(super) async fn restart(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let words = run.words()?;
+    let syntax = run.words()?;
     let facts = run.facts().await?;
-    let Some(channel) = channel(&facts, name) else { return Err(run.refuse("there is no such channel")) };
+    let Some(channel) = channel(&facts, name) else {
+        return Err(run.refuse("the replication channel does not exist"));
+    };
     if channel.receiver == Receiver::Stopped {
-        return Err(run.refuse("its receiver does not run"));
+        return Err(run.refuse("its IO thread is not running"));
     }
     if !channel.applier_running {
-        return Err(run.refuse("its applier does not run"));
+        return Err(run.refuse("its SQL thread is not running"));
     }
     if run.flavor() == Flavor::MariaDb && !is_applied(&facts, channel) {
-        return Err(run.refuse("it has not applied all that it received"));
+        return Err(run.refuse("it has unapplied relay log"));
     }
-    let statements = [words.verb("STOP", "IO_THREAD", name), words.verb("START", "IO_THREAD", name)];
+    let statements = [syntax.verb("STOP", "IO_THREAD", name), syntax.verb("START", "IO_THREAD", name)];
     Ok(done(run.change_all(&statements).await?))
 }

@@ -1,5 +1,5 @@
-//! The statement that points a channel: which credentials and which encryption it is given, and what is tried next where the source
-//! refuses them.
+//! Builds the CHANGE statement for a channel: chooses its credentials and TLS settings, and the fallback if
+//! the source rejects them.
 
 use std::sync::Arc;
 
@@ -14,22 +14,22 @@ use crate::{
     session::{Profile, access, literal},
 };
 
-/// A receiver tries to reconnect this often before it gives up for good (a day at one second).
+/// How many times a receiver tries to reconnect before it gives up: one day, at one attempt per second.
 const RETRY_COUNT: u64 = 86_400;
 /// The source offers no TLS, or none that the replica accepts.
 const TLS_FAILED: u32 = 2026;
-/// Account or password is wrong, or the host is not let in (1698, 4151: MariaDB).
+/// The account or password is wrong, or the host is not allowed. 1698 and 4151 are MariaDB's.
 const DENIED: [u32; 5] = [1045, 1130, 1698, 4151, 3118];
 
-/// What a channel is given, beside the address of its source.
+/// The source, credentials and TLS settings that a channel is given.
 pub(super) struct Given {
     executor: Arc<ExecutorOptions>,
     source: SourceOptions,
-    /// Whether it gets the account of this node's file; else it keeps its own.
+    /// Whether the channel gets the account from this node's configuration file instead of keeping its own.
     credentials: bool,
-    /// Whether that account was seen to be let in by the source.
+    /// Whether the source is known to accept that account.
     proven: bool,
-    /// Whether it was looked for another account already.
+    /// Whether falling back to that account has already been considered.
     tried: bool,
     tls: Choice,
     wish: ReplicationTls,
@@ -38,8 +38,9 @@ pub(super) struct Given {
 }
 
 impl Given {
-    /// A replica keeps the credentials it has, which worked: only where the source refuses them is it given others. So none that
-    /// is wrong ever stops a replica that could go on. A server without a channel has none to keep.
+    /// Chooses the settings. A replica keeps its existing credentials unless the source rejects them, so that
+    /// a wrong account in the configuration file never breaks working replication. A server without a channel
+    /// gets the configured account.
     pub(super) async fn choose(
         executor: Arc<ExecutorOptions>,
         target: &Target,
@@ -47,76 +48,77 @@ impl Given {
         before: Option<&Channel>,
     ) -> Self {
         let channels = &executor.channels;
-        let of_source = channels.known.of(&source.source);
-        let offered = match &of_source {
-            Some(of_source) => Some(of_source.offers_tls),
+        let source_access = channels.known.of(&source.source);
+        let offered = match &source_access {
+            Some(source_access) => Some(source_access.offers_tls),
             None => access::offers_tls(&source.source, &executor.account, executor.node).await,
         };
-        let wish = channels.wish_for(&target.server);
+        let tls_mode = channels.wish_for(&target.server);
         let options_before = channels.known.tls_options(&target.address, &source.source);
         let known = Known { offered, in_use: before.map(|channel| channel.tls), before: options_before };
-        let proven = of_source.is_some_and(|of_source| of_source.replication.serves());
+        let proven = source_access.is_some_and(|source_access| source_access.replication.serves());
         Self {
             credentials: before.is_none(),
             proven,
             tried: false,
-            tls: replication_tls::choose(wish, &known, &channels.options),
-            wish,
+            tls: replication_tls::choose(tls_mode, &known, &channels.options),
+            wish: tls_mode,
             bare: offered == Some(false),
             source: source.clone(),
             executor,
         }
     }
 
-    /// Why it may not be pointed there at all. MariaDB's receiver would go on in clear text, though it is told to use TLS.
+    /// Returns a reason to refuse if TLS is required and the source has none. MariaDB's receiver would
+    /// silently connect in clear text.
     pub(super) fn forbidden(&self) -> Option<&'static str> {
         let forbidden = self.bare && self.wish == ReplicationTls::Required;
-        forbidden
-            .then_some("replication is to be encrypted (`replication_tls`), and the source offers no TLS")
+        forbidden.then_some("replication_tls requires encryption, but the source does not offer TLS")
     }
 
-    /// Whether a channel that runs is encrypted as is demanded.
+    /// Returns whether a running channel meets the TLS requirement.
     pub(super) fn suits(&self, channel: &Channel) -> bool {
         self.wish != ReplicationTls::Required || channel.tls
     }
 
-    /// It gets the account of this node's file, if the source lets that in now.
+    /// Switches to the configured account if the source accepts it now, and returns whether it does.
     pub(super) async fn renew(&mut self) -> bool {
         let (account, node) = (self.executor.as_replicas(), self.executor.node);
         self.credentials = access::lets_in(&self.source.source, &account, node).await;
         self.credentials
     }
 
-    /// What is given instead after the receiver's `error`, once; with a note on it.
+    /// Switches to a fallback for the receiver's `error`, if there is an unused one, and returns a note about
+    /// it.
     pub(super) async fn instead(&mut self, error: u32) -> Option<&'static str> {
         if DENIED.contains(&error) && !self.credentials && !self.tried {
             self.tried = true;
             let (account, node) = (self.executor.as_replicas(), self.executor.node);
-            // Where it is not let in either, the channel goes on trying with its own.
+            // If the source rejects the configured account too, the channel keeps retrying with its own.
             self.credentials = self.proven || access::lets_in(&self.source.source, &account, node).await;
             return self
                 .credentials
-                .then_some("the source refused the account it had: it was given the one of the node's file");
+                .then_some("the source rejected its replication account, so it now uses the configured one");
         }
         let encrypted = self.tls.on != Some(false);
         if error != TLS_FAILED || !encrypted || self.wish != ReplicationTls::Preferred {
             return None;
         }
-        // What is known of the source may be older than its last start.
+        // The cached information may predate the source's last restart.
         let (account, node) = (&self.executor.account, self.executor.node);
-        let gone = access::offers_tls(&self.source.source, account, node).await == Some(false);
-        if !gone && !self.tls.may_fall_back {
+        let tls_is_gone = access::offers_tls(&self.source.source, account, node).await == Some(false);
+        if !tls_is_gone && !self.tls.may_fall_back {
             return None;
         }
         self.tls = Choice { on: Some(false), ..Choice::default() };
-        Some(match gone {
-            true => "it replicates in clear text: the source offers no TLS",
-            false => "it replicates in clear text, as before: TLS with the source failed",
+        Some(match tls_is_gone {
+            true => "it replicates unencrypted, because the source does not offer TLS",
+            false => "it replicates unencrypted, as it did before, because TLS with the source failed",
         })
     }
 
-    /// The options of the statement, those of the source's address left out. The password is in them and nowhere else, last, so that no
-    /// error message that repeats the beginning reaches it.
+    /// Returns the TLS and credential options. The password comes last, so that an error message that quotes
+    /// the start of the statement cannot reveal it.
     fn parts(&self, flavor: Flavor, noun: &str) -> Vec<String> {
         let account = &self.executor.replication;
         let mut parts = Vec::new();
@@ -140,7 +142,7 @@ impl Given {
         parts
     }
 
-    /// Where the source is, and how it is kept.
+    /// Returns the options for the source's address, the heartbeat and reconnecting.
     fn source(&self, noun: &str) -> Vec<String> {
         let options = &self.source;
         let seconds = options.heartbeat_ms as f64 / 1000.0;
@@ -152,7 +154,7 @@ impl Given {
         ]
     }
 
-    /// The whole of the channel's options, from a place in the source's binlogs on.
+    /// Returns the complete statement for replicating from binlog coordinates.
     pub(super) fn change_to(&self, profile: &Profile, name: &str, (file, position): (&str, u64)) -> String {
         let noun = noun(profile);
         let mut parts = self.source(noun);
@@ -165,7 +167,7 @@ impl Given {
         statement(profile, name, &parts)
     }
 
-    /// The whole of the channel's options.
+    /// Returns the complete statement for replicating by GTID.
     pub(super) fn change(&self, profile: &Profile, name: &str, keep_applier: bool) -> String {
         let noun = noun(profile);
         let mut parts = self.source(noun);
@@ -176,14 +178,14 @@ impl Given {
                     parts.push(format!("{noun}_AUTO_POSITION=1"));
                 }
             }
-            // MariaDB's receiver retries `--master-retry-count` times; no option of CHANGE MASTER before 12.
+            // MariaDB uses `--master-retry-count`. CHANGE MASTER has no such option before version 12.
             Flavor::MariaDb => parts.push("MASTER_USE_GTID=slave_pos".to_owned()),
         }
         parts.extend(self.parts(profile.flavor, noun));
         statement(profile, name, &parts)
     }
 
-    /// Of a channel that is pointed already: what it is given, and nothing of its source.
+    /// Returns the statement that changes only the TLS and credential options of an existing channel.
     pub(super) fn correct(&self, profile: &Profile, name: &str) -> String {
         statement(profile, name, &self.parts(profile.flavor, noun(profile)))
     }
@@ -193,7 +195,7 @@ fn is_new(profile: &Profile) -> bool {
     profile.flavor == Flavor::MySql && profile.version.at_least((8, 0, 23))
 }
 
-/// Returns the word for a source in the options of a channel.
+/// Returns the prefix of the channel options: `SOURCE` or `MASTER`.
 pub(in crate::executor::actions) fn noun(profile: &Profile) -> &'static str {
     if is_new(profile) { "SOURCE" } else { "MASTER" }
 }
