@@ -1,8 +1,9 @@
-//! MySQL's administrative port: a way in that `max_connections` does not close (MySQL 8.4 manual, 7.1.12.1). Used for
-//! the executor's session where the server has one and the account may (SERVICE_CONNECTION_ADMIN); else the ordinary
-//! port serves.
+//! MySQL's administrative port, which accepts connections even when `max_connections` is reached (MySQL 8.4
+//! manual, 7.1.12.1). The executor uses it if the server has one and the account has
+//! SERVICE_CONNECTION_ADMIN, and the normal port otherwise.
 //!
-//! MariaDB's `extra_port` is left alone: its few connections (`extra_max_connections`, 1 unless set) are for people.
+//! MariaDB's `extra_port` is not used. Its few connections (`extra_max_connections`, 1 by default) are left
+//! for operators.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -11,10 +12,10 @@ use crate::{
     session::{Account, Session, SessionOptions},
 };
 
-/// Bound of asking for it, and of seeing who answers there.
+/// Timeout of each query in this module.
 const WITHIN: Duration = Duration::from_secs(1);
 
-/// The same server's administrative port, with a session on it, if one can be had.
+/// Returns the address of the server's administrative port and a session on it, if it is usable.
 pub(super) async fn find(
     ordinary: &mut Session,
     address: &Address,
@@ -28,11 +29,12 @@ pub(super) async fn find(
     let row = sets.first()?.first()?;
     let admin = dialled(row.filled("host")?, row.number("port")?, address)?;
     let opened = Session::open(&admin, account, options).await;
-    let mut session =
-        opened.map_err(|error| tracing::debug!(%admin, %error, "no administrative port")).ok()?;
-    // An address of a private network may be somebody else's here.
-    let (known, met) = (identity(ordinary).await?, identity(&mut session).await?);
-    (known == met).then_some((admin, session))
+    let mut session = opened
+        .map_err(|error| tracing::debug!(%admin, %error, "cannot connect to the administrative port"))
+        .ok()?;
+    // From this node, a private address may lead to a different server.
+    let (expected, found) = (identity(ordinary).await?, identity(&mut session).await?);
+    (expected == found).then_some((admin, session))
 }
 
 async fn identity(session: &mut Session) -> Option<String> {
@@ -40,7 +42,7 @@ async fn identity(session: &mut Session) -> Option<String> {
     sets.first()?.first()?.filled("uuid").map(str::to_owned)
 }
 
-/// Where it is dialled: at the address it listens on, unless that is loopback and the server is elsewhere.
+/// Returns the address to connect to, or `None` if the port listens on loopback and the server is remote.
 fn dialled(host: &str, port: u16, address: &Address) -> Option<Address> {
     let loopback = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     Address::told(host, port).filter(|_| !loopback(host) || loopback(&address.host))
@@ -51,11 +53,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loopback_is_dialled_only_where_the_server_is_here() {
-        let (far, here) = (Address::new("db1", 3306), Address::new("127.0.0.1", 3306));
-        assert_eq!(dialled("127.0.0.1", 33062, &far), None);
-        assert_eq!(dialled("::1", 33062, &far), None);
-        assert_eq!(dialled("127.0.0.1", 33062, &here), Some(Address::new("127.0.0.1", 33062)));
-        assert_eq!(dialled("10.9.0.4", 33062, &far), Some(Address::new("10.9.0.4", 33062)));
+    fn loopback_admin_address_is_used_only_for_a_local_server() {
+        let (remote, local) = (Address::new("db1", 3306), Address::new("127.0.0.1", 3306));
+        assert_eq!(dialled("127.0.0.1", 33062, &remote), None);
+        assert_eq!(dialled("::1", 33062, &remote), None);
+        assert_eq!(dialled("127.0.0.1", 33062, &local), Some(Address::new("127.0.0.1", 33062)));
+        assert_eq!(dialled("10.9.0.4", 33062, &remote), Some(Address::new("10.9.0.4", 33062)));
     }
 }

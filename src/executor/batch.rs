@@ -1,5 +1,5 @@
-//! Sending a step's statements: permit and identity before each, one round trip for as many as is safe, facts read
-//! behind them on the same session.
+//! Sends a step's statements in batches. The permit is checked before every round trip, and each batch of
+//! changes starts with a check of the server's identity and ends by reading its facts.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::{
     session::{Answer, Profile, ReadError, ResultSet, SessionError, identity_condition, lacks_privilege},
 };
 
-/// One step under way.
+/// The state of one running step.
 pub(super) struct Run<'a> {
     lent: Lent<'a>,
     pub(super) options: Arc<ExecutorOptions>,
@@ -28,22 +28,22 @@ pub(super) struct Run<'a> {
     target: &'a Target,
     action: &'a Action,
     brief: bool,
-    /// When the step must have ended.
+    /// The step's deadline.
     pub(super) until: Instant,
     /// Whether a statement of this step changed anything.
     pub(super) changed: bool,
     pub(super) notes: Vec<String>,
-    /// Why writes would wait if the server were opened, by the last reading of a step that asks.
+    /// Why writes would block if the server were made writable, according to the last reading that checked.
     held_off: Option<String>,
-    /// Whether a statement was refused for want of a privilege.
+    /// Whether a statement failed because of a missing privilege.
     denied: bool,
 }
 
-/// Why a batch ended early.
+/// The reason why a batch ended early.
 pub(super) enum Stopped {
-    /// The server refused the statement with that number (from 0); those before it are done.
+    /// The statement with this index failed. All earlier ones succeeded.
     At(usize, SessionError),
-    /// The step is over.
+    /// The whole step has ended with this result.
     End(StepEnd),
 }
 
@@ -53,72 +53,70 @@ impl From<StepEnd> for Stopped {
     }
 }
 
-/// Code of the error that guards raise: BIGINT UNSIGNED out of range.
+/// The error that guard statements raise on purpose: BIGINT UNSIGNED value is out of range.
 pub(super) const GUARD_RAISES: u16 = 1690;
-/// A statement that this server does not understand.
 const SYNTAX_ERROR: u16 = 1064;
-/// Unknown system variable: a server of another flavour.
+/// Unknown system variable. In the identity guard it means that the server has another flavor.
 const UNKNOWN_VARIABLE: u16 = 1193;
 
 impl<'a> Run<'a> {
     pub(super) fn new(
-        lent: Lent<'a>,
+        lease: Lent<'a>,
         options: Arc<ExecutorOptions>,
         permit: &'a Permit,
-        pulse: &'a Pulse,
+        stall_detector: &'a Pulse,
         step: &'a Step,
         until: Instant,
     ) -> Self {
         let (target, action, brief) = (&step.target, &step.action, step.brief);
-        let (changed, notes, held_off) = (false, Vec::new(), None);
+        let (changed, notes, write_blocker) = (false, Vec::new(), None);
         Self {
-            lent,
+            lent: lease,
             options,
             permit,
-            pulse,
+            pulse: stall_detector,
             target,
             action,
             brief,
             until,
             changed,
             notes,
-            held_off,
+            held_off: write_blocker,
             denied: false,
         }
     }
 
-    /// Whether this step prepares a choice that rests on the server's being writable once it is opened.
+    /// Returns whether the step's readings also check for locks that would block writes, because a candidate
+    /// is chosen from them.
     fn asks_for_opening(&self) -> bool {
         !self.brief
             && matches!(self.action, Action::StopReceiver { .. } | Action::ReadFacts | Action::Drain { .. })
     }
 
-    /// Whether the last reading found writes held off.
+    /// Returns whether the last reading found that writes would block.
     pub(super) fn is_held_off(&self) -> bool {
         self.held_off.is_some()
     }
 
-    /// The server the step is for.
     pub(super) fn target(&self) -> &'a Target {
         self.target
     }
 
-    /// Dialect of the server the step is for.
     pub(super) fn flavor(&self) -> Flavor {
         self.target.identity.flavor
     }
 
-    /// What the server can be asked.
+    /// Returns the server's version and capabilities.
     pub(super) fn profile(&self) -> Result<Profile, StepEnd> {
         self.lent
             .inner
             .reader
             .profile()
             .cloned()
-            .ok_or_else(|| self.unknown("the server was not found out".to_owned()))
+            .ok_or_else(|| self.unknown("the server's version and capabilities are not known".to_owned()))
     }
 
-    /// The same, found out anew: a plug-in may have been loaded since the session was opened.
+    /// Reads the profile again, because a plugin may have been loaded since the session was opened.
     pub(super) async fn renewed_profile(&mut self) -> Result<Profile, StepEnd> {
         let within = self.left();
         let inner = &mut *self.lent.inner;
@@ -127,7 +125,7 @@ impl<'a> Run<'a> {
                 inner.reader.forget();
                 inner.reader.prepare(&mut opened.session, within).await
             }
-            None => return Err(self.unknown("the session is gone".to_owned())),
+            None => return Err(self.unknown("the session was closed".to_owned())),
         };
         match renewed {
             Ok(()) => self.profile(),
@@ -135,35 +133,35 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Time left.
+    /// Returns the time until the step's deadline.
     pub(super) fn left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
     }
 
-    /// Whether other nodes' sessions were seen gone in the permit's term.
+    /// Returns whether the other nodes' sessions were confirmed gone in the permit's term.
     pub(super) fn is_alone(&self) -> bool {
         self.lent.inner.opened.as_ref().is_some_and(|opened| opened.alone_in == Some(self.permit.term))
     }
 
-    /// They were seen gone.
+    /// Records that the other nodes' sessions are confirmed gone.
     pub(super) fn set_alone(&mut self) {
         if let Some(opened) = self.lent.inner.opened.as_mut() {
             opened.alone_in = Some(self.permit.term);
         }
     }
 
-    /// Whether a reading over this very session showed that it has executed all of `set`. A session does not outlive its
-    /// server's process, and a server that lives forgets nothing.
+    /// Returns whether a reading on this same session showed all of `set` as executed. That still holds,
+    /// because a server can only lose transactions by restarting, which ends the session.
     pub(super) fn has_seen_executed(&self, set: &GtidSet) -> bool {
         let seen = self.lent.inner.opened.as_ref().and_then(|opened| opened.executed.as_ref());
         seen.is_some_and(|seen| seen.contains(set))
     }
 
-    /// *Refused*, or *unknown* when something was changed already.
+    /// Returns *refused*, or *unknown* if the step has already changed something.
     pub(super) fn refuse(&self, why: impl Into<String>) -> StepEnd {
         match self.changed {
             false => StepEnd::Refused { why: why.into() },
-            true => StepEnd::Unknown { why: format!("after a part of it was done: {}", why.into()) },
+            true => StepEnd::Unknown { why: format!("the step was only partly carried out: {}", why.into()) },
         }
     }
 
@@ -177,42 +175,44 @@ impl<'a> Run<'a> {
 
     /// Runs statements that change nothing, in one round trip.
     pub(super) async fn ask(&mut self, sql: &str) -> Result<Vec<ResultSet>, StepEnd> {
-        let answer = self.send(sql).await?;
-        match answer.error {
-            None => Ok(answer.sets),
+        let response = self.send(sql).await?;
+        match response.error {
+            None => Ok(response.sets),
             Some(error) => Err(self.refuse(in_words(&error))),
         }
     }
 
-    /// Runs `statements` under the identity guard and reads the facts behind them, all in one round trip.
+    /// Runs the identity guard and `statements`, then reads the facts, all in one round trip.
     pub(super) async fn change(&mut self, statements: &[String]) -> Result<ServerFacts, Stopped> {
         Ok(self.change_and_read(statements).await?.0)
     }
 
-    /// The same, and asks `question` between the statements and the facts.
+    /// Like [`Self::change`], and also runs `query` between the statements and the facts.
     pub(super) async fn change_and_ask(
         &mut self,
         statements: &[String],
-        question: &str,
+        query: &str,
     ) -> Result<(ServerFacts, ResultSet), Stopped> {
-        let all: Vec<String> = statements.iter().cloned().chain([question.to_owned()]).collect();
+        let all: Vec<String> = statements.iter().cloned().chain([query.to_owned()]).collect();
         let (facts, mut sets) = self.change_and_read(&all).await?;
-        let answer = sets.pop().ok_or_else(|| self.unknown("a question was not answered".to_owned()))?;
-        Ok((facts, answer))
+        let result =
+            sets.pop().ok_or_else(|| self.unknown("the server returned no result for a query".to_owned()))?;
+        Ok((facts, result))
     }
 
-    /// The same with several questions. Where one cannot be answered none is: `statements` are done all the same.
+    /// Like [`Self::change_and_ask`] with several queries. If one of them fails, no results are returned, but
+    /// `statements` still count as done.
     pub(super) async fn change_and_ask_all(
         &mut self,
         statements: &[String],
-        questions: &[&str],
+        queries: &[&str],
     ) -> Result<(ServerFacts, Vec<ResultSet>), Stopped> {
-        let asked = questions.iter().map(|question| (*question).to_owned());
-        let all: Vec<String> = statements.iter().cloned().chain(asked).collect();
+        let extra = queries.iter().map(|query| (*query).to_owned());
+        let all: Vec<String> = statements.iter().cloned().chain(extra).collect();
         match self.change_and_read(&all).await {
             Ok((facts, mut sets)) => Ok((facts, sets.split_off(statements.len().min(sets.len())))),
             Err(Stopped::At(at, error)) if at >= statements.len() => {
-                tracing::debug!(%error, "a question behind a change was not answered");
+                tracing::debug!(%error, "a follow-up query failed after a change");
                 Ok((self.facts().await?, Vec::new()))
             }
             Err(stopped) => Err(stopped),
@@ -233,17 +233,17 @@ impl<'a> Run<'a> {
         result
     }
 
-    /// The same, for statements that change nothing.
+    /// Runs read-only `statements` under the identity guard, and returns the facts read after them.
     pub(super) async fn look(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
         let result = self.guarded(statements).await;
         result.map(|(facts, _)| facts).map_err(|stopped| self.ended(stopped))
     }
 
-    /// The facts, and what each statement answered.
+    /// Sends one guarded batch. Returns the facts and the result of each statement.
     async fn guarded(&mut self, statements: &[String]) -> Result<(ServerFacts, Vec<ResultSet>), Stopped> {
         let facts_sql = self.lent.inner.reader.sql(self.brief);
-        let lead = self.lead();
-        let mut sql = lead.join("; ");
+        let preamble = self.lead();
+        let mut sql = preamble.join("; ");
         for statement in statements {
             sql += "; ";
             sql += statement;
@@ -254,36 +254,37 @@ impl<'a> Run<'a> {
             sql += "; ";
             sql += &opening::question(self.flavor());
         }
-        let mut answer = self.send(&sql).await?;
+        let mut response = self.send(&sql).await?;
         if self.asks_for_opening() {
-            self.held_off = opening::take(&mut answer);
+            self.held_off = opening::take(&mut response);
         }
-        let Answer { mut sets, error } = answer;
+        let Answer { mut sets, error } = response;
         match error {
-            Some(error) if sets.len() < lead.len() => Err(self.mismatch(error).await.into()),
-            Some(error) if sets.len() < lead.len() + statements.len() => {
-                Err(Stopped::At(sets.len() - lead.len(), error))
+            Some(error) if sets.len() < preamble.len() => Err(self.mismatch(error).await.into()),
+            Some(error) if sets.len() < preamble.len() + statements.len() => {
+                Err(Stopped::At(sets.len() - preamble.len(), error))
             }
-            // All was done but the reading; the reader finds out why.
-            Some(_) => Ok((self.read().await?, answers_of(&mut sets, lead.len(), statements.len()).0)),
+            // Every statement succeeded but reading the facts failed. A separate read recovers or finds the
+            // cause.
+            Some(_) => Ok((self.read().await?, answers_of(&mut sets, preamble.len(), statements.len()).0)),
             None => {
-                let (answers, read) = answers_of(&mut sets, lead.len(), statements.len());
+                let (results, read) = answers_of(&mut sets, preamble.len(), statements.len());
                 let facts = self.lent.inner.reader.parse(&read, self.brief);
                 let facts = self.with_inherited(facts.map_err(|error| self.unknown(error.to_string()))?);
                 if let Some(opened) = self.lent.inner.opened.as_mut() {
                     opened.executed = Some(facts.executed.clone());
                 }
-                Ok((facts, answers))
+                Ok((facts, results))
             }
         }
     }
 
-    /// The same, for statements of which none may fail.
+    /// Like [`Self::change`], but any failed statement ends the step.
     pub(super) async fn change_all(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
         self.change(statements).await.map_err(|stopped| self.ended(stopped))
     }
 
-    /// What a refused statement means for the step where nothing special is known about it.
+    /// Converts a batch error into the step's result, for errors that need no special handling.
     pub(super) fn ended(&self, stopped: Stopped) -> StepEnd {
         match stopped {
             Stopped::End(end) => end,
@@ -291,23 +292,25 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Reads the facts and checks the identity on the way.
+    /// Checks the server's identity and reads its facts.
     pub(super) async fn facts(&mut self) -> Result<ServerFacts, StepEnd> {
         self.look(&[]).await
     }
 
-    /// Reads the facts by themselves, whoever answers.
+    /// Reads the facts without checking the server's identity.
     pub(super) async fn read(&mut self) -> Result<ServerFacts, StepEnd> {
         let within = self.left();
         let inner = &mut *self.lent.inner;
         let Some(opened) = inner.opened.as_mut() else {
-            return Err(self.unknown("the session is gone".to_owned()));
+            return Err(self.unknown("the session was closed".to_owned()));
         };
         match inner.reader.read(&mut opened.session, false, within).await {
             Ok(reading) => Ok(self.with_inherited(reading.facts)),
-            Err(ReadError::Session(error)) => Err(self.unknown(format!("done, but not read back: {error}"))),
+            Err(ReadError::Session(error)) => {
+                Err(self.unknown(format!("the server's state could not be read back: {error}")))
+            }
             Err(ReadError::Grant(missing)) => {
-                Err(self.unknown(format!("done, but not read back: {missing}")))
+                Err(self.unknown(format!("the server's state could not be read back: {missing}")))
             }
         }
     }
@@ -317,50 +320,55 @@ impl<'a> Run<'a> {
         facts
     }
 
-    /// What stands before the statements of a step: on MariaDB the bound on the server's side (MySQL has none but
-    /// `lock_wait_timeout`), and an expression that raises an error on any other server, so that the statements behind
-    /// it are not begun. Checked and done in one, nothing can come between. The start time needs no comparison: a
-    /// session does not outlive its server's process.
+    /// Returns the statements that start every guarded batch.
+    ///
+    /// On MariaDB the first sets a server-side timeout (MySQL has only `lock_wait_timeout`). The identity
+    /// guard then raises an error on any other server, so that the rest of the batch does not run. As the
+    /// check and the change share a round trip, nothing can come between them. The server's start time need
+    /// not be compared, because a restart ends the session.
     fn lead(&self) -> Vec<String> {
-        let mut lead = Vec::new();
+        let mut preamble = Vec::new();
         if self.flavor() == Flavor::MariaDb {
-            // A statement whose sender gave up ends a second later.
-            let bound = (self.left() + Duration::from_secs(1)).as_secs_f64();
-            lead.push(format!("SET SESSION max_statement_time={bound:.3}"));
+            // A statement ends on the server one second after this node has stopped waiting for it.
+            let timeout_s = (self.left() + Duration::from_secs(1)).as_secs_f64();
+            preamble.push(format!("SET SESSION max_statement_time={timeout_s:.3}"));
         }
         let condition = match planted(Mistake::IdentityNotChecked) {
             true => "TRUE".to_owned(),
             false => identity_condition(&self.target.identity),
         };
-        lead.push(format!("SELECT ~0 + IF({condition},0,1) AS quorate_identity"));
-        lead
+        preamble.push(format!("SELECT ~0 + IF({condition},0,1) AS quorate_identity"));
+        preamble
     }
 
     async fn mismatch(&mut self, error: SessionError) -> StepEnd {
         if !matches!(error.code(), Some(GUARD_RAISES | UNKNOWN_VARIABLE)) {
             return self.refuse(in_words(&error));
         }
-        let seen = match self.read().await {
+        let found = match self.read().await {
             Ok(facts) => facts.identity.to_string(),
-            Err(_) => "somebody else".to_owned(),
+            Err(_) => "unknown".to_owned(),
         };
-        self.refuse(format!("{} is {seen}, not {}", self.target.address, self.target.identity))
+        self.refuse(format!(
+            "the server at {} has the identity {found}, but {} was expected",
+            self.target.address, self.target.identity
+        ))
     }
 
-    /// Sends one round trip, if the permit and the time still allow it.
+    /// Sends one round trip, if the permit is still valid and the deadline has not passed.
     async fn send(&mut self, sql: &str) -> Result<Answer, StepEnd> {
-        if let Some(void) = slot::void(self.permit, self.pulse) {
-            return Err(self.refuse(void));
+        if let Some(reason) = slot::void(self.permit, self.pulse) {
+            return Err(self.refuse(reason));
         }
         let within = self.left();
         if within.is_zero() {
-            return Err(self.refuse("the deadline has passed"));
+            return Err(self.refuse("the step's deadline has passed"));
         }
         let Some(opened) = self.lent.inner.opened.as_mut() else {
-            return Err(self.unknown("the session is gone".to_owned()));
+            return Err(self.unknown("the session was closed".to_owned()));
         };
         match opened.session.run_all(sql, within).await {
-            Ok(answer) => Ok(answer),
+            Ok(response) => Ok(response),
             Err(error) => {
                 self.lent.inner.opened = None;
                 Err(self.unknown(error.to_string()))
@@ -368,16 +376,17 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Gives the notes to a finished step.
+    /// Completes the step's result with the collected notes and the write blocker.
     pub(super) fn finish(mut self, end: StepEnd) -> StepEnd {
-        // A server gives a session no more than it had at its login, and whoever is told of a missing grant gives it and asks again. A
-        // failover keeps its session: a login may hang then.
+        // New grants apply only to new sessions, and an operator who sees a missing grant will add it and
+        // retry. A failover keeps its session, because a login may hang then.
         if self.denied && matches!(self.action, Action::Tend(_)) {
             self.lent.inner.opened = None;
         }
-        // A lock may go; without a grant it cannot be opened either way.
-        let asked = self.asks_for_opening().then(|| self.options.channels.hinders(&self.target.address));
-        let held_off = self.held_off.or(asked.flatten());
+        // Besides a lock, a missing grant can also keep the server from being made writable.
+        let missing_grant =
+            self.asks_for_opening().then(|| self.options.channels.hinders(&self.target.address));
+        let held_off = self.held_off.or(missing_grant.flatten());
         let notes = self.notes;
         match end {
             StepEnd::Done(report) => {
@@ -390,26 +399,34 @@ impl<'a> Run<'a> {
     }
 }
 
-/// What `statements` answered behind `lead` others, and what came after them.
-fn answers_of(sets: &mut Vec<ResultSet>, lead: usize, statements: usize) -> (Vec<ResultSet>, Vec<ResultSet>) {
-    let read = sets.split_off(sets.len().min(lead + statements));
-    (sets.split_off(sets.len().min(lead)), read)
+/// Drops the first `preamble` results, and splits the rest into those of the statements and those of the
+/// facts.
+fn answers_of(
+    sets: &mut Vec<ResultSet>,
+    preamble: usize,
+    statements: usize,
+) -> (Vec<ResultSet>, Vec<ResultSet>) {
+    let read = sets.split_off(sets.len().min(preamble + statements));
+    (sets.split_off(sets.len().min(preamble)), read)
 }
 
-/// What a session sets for itself, or asks, changes no server.
+/// Returns whether a statement changes the server. Session settings and queries do not.
 fn is_change(statement: &str) -> bool {
     !statement.starts_with("SET SESSION") && !statement.starts_with("SELECT")
 }
 
-/// A server's error for a record. A syntax error repeats a piece of the statement, which may hold a password.
+/// Formats a server error for the history. The text of a syntax error is dropped, because it quotes the
+/// statement, which may contain a password.
 fn in_words(error: &SessionError) -> String {
     match error.code() {
-        Some(SYNTAX_ERROR) => "the server does not understand a statement of this step (1064)".to_owned(),
+        Some(SYNTAX_ERROR) => {
+            "the server rejected a statement of this step with a syntax error (1064)".to_owned()
+        }
         _ => error.to_string(),
     }
 }
 
-/// Done, with the facts read at its end.
+/// Returns a successful result with the given facts.
 pub(super) fn done(facts: ServerFacts) -> StepEnd {
     StepEnd::Done(StepReport { facts: Some(Box::new(facts)), ..StepReport::default() })
 }

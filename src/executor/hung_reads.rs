@@ -8,7 +8,7 @@ use crate::{
     session::{Purpose, Session, SessionOptions},
 };
 
-/// Every session of the account counts, whichever node opened it.
+/// Finds a hung `SHOW` in any session of this account, whichever node opened it.
 const HUNG: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER=SUBSTRING_INDEX(USER(),'@',1) \
     AND COMMAND IN ('Query','Killed') AND TIME>=2 AND INFO LIKE 'SHOW %' LIMIT 1";
 

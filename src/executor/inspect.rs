@@ -1,5 +1,5 @@
-//! Looking beforehand at what steps will need on a server: grants, the replication account, TLS. Beside the sessions of the steps,
-//! and without a permit: it changes nothing.
+//! Checks in advance what steps will need on a server: grants, the replication account and TLS. This uses
+//! separate sessions and needs no permit, because it changes nothing.
 
 mod inherited;
 
@@ -20,23 +20,23 @@ use crate::{
     },
 };
 
-/// What policy says of the channels of a server's cluster, if anything.
+/// Returns the `replication_tls` policy of a server's cluster, if one is set.
 pub type ByPolicy = Arc<dyn Fn(&ServerId) -> Option<ReplicationTls> + Send + Sync>;
 
-/// How the channels of replicas are encrypted, and what is known of the servers.
+/// The TLS configuration of replication channels, and what is known about access to each server.
 #[derive(Clone, Default)]
 pub struct Channels {
-    /// What was found out about each server.
+    /// The results of inspecting each server.
     pub known: Accesses,
-    /// What this node's file says: for all clusters that policy does not name.
+    /// The TLS mode from this node's configuration file, used for clusters whose policy sets none.
     pub wish: ReplicationTls,
-    /// Options that this node's file names; paths are the servers' own.
+    /// The TLS options from this node's configuration file. Paths refer to files on the servers.
     pub options: TlsOptions,
-    /// Why a server could not be made a primary, by what is known of it.
+    /// Returns why a server cannot be promoted, given its inspection result.
     pub hinder: Option<fn(&Access) -> Option<String>>,
-    /// What policy says of a server's cluster.
+    /// The per-cluster override of the TLS mode.
     pub by_policy: Option<ByPolicy>,
-    /// GTIDs that restored MariaDB servers hold and do not name.
+    /// GTIDs that restored MariaDB servers have executed but do not report.
     pub inherited: InheritedGtids,
 }
 
@@ -47,19 +47,19 @@ impl fmt::Debug for Channels {
 }
 
 impl Channels {
-    /// Why the server at that address could not be made a primary, as far as is known.
+    /// Returns a known reason why the server at `address` cannot be promoted.
     pub(super) fn hinders(&self, address: &Address) -> Option<String> {
         self.hinder.zip(self.known.of(address)).and_then(|(hinder, access)| hinder(&access))
     }
 
-    /// What is wished for that server's channel.
+    /// Returns the TLS mode for the server's channel.
     pub fn wish_for(&self, server: &ServerId) -> ReplicationTls {
-        self.by_policy.as_ref().and_then(|of| of(server)).unwrap_or(self.wish)
+        self.by_policy.as_ref().and_then(|lookup| lookup(server)).unwrap_or(self.wish)
     }
 }
 
 impl ExecutorOptions {
-    /// The account that replicas are given, for a login from this node: it travels as this node's own logins do.
+    /// Returns the replication account with this node's own TLS settings, for a test login from this node.
     pub(super) fn as_replicas(&self) -> Account {
         Account { tls: self.account.tls.clone(), ..self.replication.clone() }
     }
@@ -71,24 +71,24 @@ impl Executor {
         self.options().channels.inherited.clone()
     }
 
-    /// Looks at the server at that address and remembers what is found. `now`: a person asks, so the replication account is tried
-    /// also where it was refused a moment ago.
+    /// Inspects the server at `address` and caches the result. With `force`, used when an operator asks, the
+    /// replication account is tested even if it was rejected a moment ago.
     pub async fn inspect(
         &self,
         address: &Address,
-        now: bool,
+        force: bool,
         within: Duration,
     ) -> Result<Arc<Access>, SessionError> {
         let options = self.options();
         let known = &options.channels.known;
         let replication = options.as_replicas();
-        let tried = now || known.may_try(address);
+        let tried = force || known.may_try(address);
         let replication = Some(&replication).filter(|_| tried);
         let found = access::look(address, &options.account, replication, options.node, within).await?;
         let found = known.note(address, found, tried);
         if let Some(grants) = &found.grants {
-            let slots = self.slots.lock().expect(NOT_POISONED);
-            slots.values().filter(|slot| slot.address() == address).for_each(|slot| slot.renew(grants));
+            let caches = self.slots.lock().expect(NOT_POISONED);
+            caches.values().filter(|cache| cache.address() == address).for_each(|cache| cache.renew(grants));
         }
         Ok(found)
     }

@@ -1,4 +1,4 @@
-//! Semi-sync on the source's side.
+//! Configures the source side of semi-sync.
 
 use super::sessions::LOOK_AFTER;
 use crate::{
@@ -13,17 +13,19 @@ const WAITS_FOR_ACK: &str = "STATE LIKE 'Waiting for semi-sync ACK%'";
 /// MariaDB's error for `KILL QUERY ID` of a statement that has already ended.
 const NO_SUCH_QUERY: u16 = 1957;
 
-/// The names of the source side, or a refusal that says how to load it.
+/// Returns the variable names of the source plugin, or a refusal that says how to load it.
 pub(super) fn source_names(run: &Run<'_>, profile: &Profile) -> Result<SemiSyncNames, StepEnd> {
     profile.semi_source.ok_or_else(|| {
         run.refuse(
-            "the semi-sync source plug-in is not loaded: INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'; where the server \
-             answers 1290 it is a replica: set its super_read_only off for that moment",
+            "the semi-sync source plugin is not loaded. Run INSTALL PLUGIN rpl_semi_sync_source \
+             SONAME 'semisync_source.so'. If that fails with error 1290, switch super_read_only off \
+             while you run it",
         )
     })
 }
 
-/// The profile, asked for again where the source side was not loaded when the session was opened.
+/// Returns the server's profile, and reads it again if the source plugin was not loaded when the session was
+/// opened.
 pub(super) async fn with_source(run: &mut Run<'_>) -> Result<Profile, StepEnd> {
     match run.profile()? {
         profile if profile.semi_source.is_some() => Ok(profile),
@@ -31,8 +33,9 @@ pub(super) async fn with_source(run: &mut Run<'_>) -> Result<Profile, StepEnd> {
     }
 }
 
-/// Returns the statements that enable the source side as P6 needs it. With a timeout that can expire, a primary that was frozen
-/// for that long acknowledges commits alone. `AFTER_SYNC` hides a commit from other sessions until a replica has it.
+/// Returns the statements that enable lossless semi-sync (P6). The timeout is the maximum, because a primary
+/// that freezes for longer than the timeout confirms commits without a replica. `AFTER_SYNC` hides a commit
+/// from other sessions until a replica has it.
 pub(super) fn enabling(profile: &Profile, names: SemiSyncNames, acks: u32) -> Vec<String> {
     let mut statements = vec![
         format!("SET GLOBAL {}_timeout={TIMEOUT_MAX_MS}", names.source()),
@@ -46,18 +49,18 @@ pub(super) fn enabling(profile: &Profile, names: SemiSyncNames, acks: u32) -> Ve
     statements
 }
 
-/// Whether the flavour can wait for that many.
+/// Refuses a number of acknowledgements that the server's flavor does not support.
 pub(super) fn check_acks(run: &Run<'_>, acks: u32) -> Result<(), StepEnd> {
     match (run.flavor(), acks) {
-        (_, 0) => Err(run.refuse("semi-sync with no acknowledgement is none")),
+        (_, 0) => Err(run.refuse("semi-sync needs at least one acknowledgement")),
         (Flavor::MariaDb, 2..) => {
-            Err(run.refuse(format!("MariaDB waits for one acknowledgement and cannot wait for {acks}")))
+            Err(run.refuse(format!("MariaDB can only wait for one acknowledgement, not for {acks}")))
         }
         _ => Ok(()),
     }
 }
 
-/// Switches the source side on.
+/// Enables the source side.
 pub(super) async fn enable(run: &mut Run<'_>, acks: u32) -> Result<StepEnd, StepEnd> {
     check_acks(run, acks)?;
     let profile = with_source(run).await?;
@@ -65,11 +68,13 @@ pub(super) async fn enable(run: &mut Run<'_>, acks: u32) -> Result<StepEnd, Step
     let after = run.change_all(&enabling(&profile, names, acks)).await?;
     match after.semi_sync.source_status {
         Some(true) => Ok(done(after)),
-        _ => Err(run.unknown("switched on, but the server says that it is not in effect".to_owned())),
+        _ => {
+            Err(run.unknown("semi-sync was enabled, but the server reports that it is not active".to_owned()))
+        }
     }
 }
 
-/// The number of commits that wait for an acknowledgement now, as an SQL expression.
+/// Returns an SQL expression for the number of commits that are waiting for an acknowledgement.
 fn waiting_commits(run: &Run<'_>, names: SemiSyncNames) -> String {
     let table = match run.flavor() {
         Flavor::MySql => "performance_schema.global_status",
@@ -81,25 +86,26 @@ fn waiting_commits(run: &Run<'_>, names: SemiSyncNames) -> String {
     )
 }
 
-/// A statement that raises an error while a commit waits, so that those behind it are not begun.
+/// Returns a statement that fails while any commit is waiting, so that the rest of the batch does not run.
 pub(super) fn guard_against_waiting(run: &Run<'_>, names: SemiSyncNames) -> String {
-    // A server that does not say counts as one where some wait.
+    // If the server does not report the number, the guard fails too.
     format!("SELECT ~0 + IF({}=0,0,1) AS quorate_waiting", waiting_commits(run, names))
 }
 
-/// Whether commits may wait for an acknowledgement while the source side is switched off: their clients are told that they have it.
+/// What to do about waiting commits when the source side is disabled. Disabling it reports them to their
+/// clients as successful.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Waiting {
-    /// None may.
+    /// Refuse the step if any commit is waiting.
     Refused,
-    /// They become asynchronous like all after them: that is what somebody asked for.
+    /// Let them complete asynchronously, like all later commits. Used when that was requested.
     LetGo,
 }
 
-/// Switches the source side off.
+/// Disables the source side.
 pub(super) async fn disable(run: &mut Run<'_>, waiting: Waiting) -> Result<StepEnd, StepEnd> {
     let Some(names) = with_source(run).await?.semi_source else {
-        run.note("no semi-sync source plug-in is loaded");
+        run.note("the semi-sync source plugin is not loaded");
         return Ok(done(run.facts().await?));
     };
     let off = format!("SET GLOBAL {}_enabled=OFF", names.source());
@@ -109,24 +115,25 @@ pub(super) async fn disable(run: &mut Run<'_>, waiting: Waiting) -> Result<StepE
     let statements = [guard_against_waiting(run, names), off];
     match run.change(&statements).await {
         Ok(after) => Ok(done(after)),
-        Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => {
-            Err(run.refuse("commits wait for an acknowledgement and would be told that they have it"))
-        }
+        Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => Err(run.refuse(
+            "commits are waiting for an acknowledgement, and disabling semi-sync would confirm \
+                 them without one",
+        )),
         Err(stopped) => Err(run.ended(stopped)),
     }
 }
 
-/// Sets the source side as it was `before` somebody switched it on for a promotion that was given up. Off first, whatever it was:
-/// commits that wait for an acknowledgement are the applier's.
+/// Restores the source side's settings after a promotion was rolled back. It is always disabled first, which
+/// is safe because only the applier's commits can be waiting on a read-only server.
 pub(super) async fn restore(run: &mut Run<'_>, before: &SemiSync) -> Result<StepEnd, StepEnd> {
     let profile = with_source(run).await?;
     let Some(names) = profile.semi_source else {
-        run.note("no semi-sync source plug-in is loaded");
+        run.note("the semi-sync source plugin is not loaded");
         return Ok(done(run.facts().await?));
     };
     let facts = run.facts().await?;
     if facts.writable() {
-        return Err(run.refuse("it takes writes, and commits of clients may wait for an acknowledgement"));
+        return Err(run.refuse("it is writable, so clients' commits may be waiting for an acknowledgement"));
     }
     let mut statements = vec![format!("SET GLOBAL {}_enabled=OFF", names.source())];
     statements
@@ -171,7 +178,7 @@ pub(super) async fn disable_on_replica(run: &mut Run<'_>) -> Result<StepEnd, Ste
     match run.change(&[guard, format!("SET GLOBAL {}_enabled=OFF", names.source())]).await {
         Ok(after) => Ok(done(after)),
         Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => {
-            Err(run.refuse("it is writable, so commits of clients may be waiting for an acknowledgement"))
+            Err(run.refuse("it is writable, so clients' commits may be waiting for an acknowledgement"))
         }
         Err(stopped) => Err(run.ended(stopped)),
     }
@@ -187,7 +194,10 @@ pub(super) async fn release_applier(run: &mut Run<'_>) -> Result<(), StepEnd> {
         profile.process_list()
     );
     match run.change(&[guard, format!("SET GLOBAL {}_enabled=OFF", names.source())]).await {
-        Ok(_) => run.note("disabled the source side of semi-sync, for which its applier was waiting"),
+        Ok(_) => run.note(
+            "disabled the source side of semi-sync, because the SQL thread was waiting for an \
+             acknowledgement",
+        ),
         Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => {}
         Err(stopped) => return Err(run.ended(stopped)),
     }
@@ -208,11 +218,11 @@ pub(super) async fn release_commits(run: &mut Run<'_>, held: &GtidSet) -> Result
 /// On MariaDB a second waiting commit keeps every later one out of the binlog, so a new transaction would not help.
 /// `KILL QUERY` ends the wait and reports success to the client, which is right only if the replicas hold the commit.
 async fn release_mariadb_commits(run: &mut Run<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
-    let question = format!("SELECT QUERY_ID AS id FROM information_schema.PROCESSLIST WHERE {WAITS_FOR_ACK}");
+    let query = format!("SELECT QUERY_ID AS id FROM information_schema.PROCESSLIST WHERE {WAITS_FOR_ACK}");
     loop {
-        let answer = run.ask(&question).await?;
+        let result = run.ask(&query).await?;
         let waiting: Vec<u64> =
-            answer.iter().flat_map(|set| set.rows().filter_map(|row| row.number("id"))).collect();
+            result.iter().flat_map(|set| set.rows().filter_map(|row| row.number("id"))).collect();
         // Read after the list: the binlog position then includes every commit in it.
         let facts = run.facts().await?;
         if waiting.is_empty() || !held.contains(&facts.executed.position()) || run.left() <= LOOK_AFTER * 4 {

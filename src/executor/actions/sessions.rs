@@ -1,4 +1,5 @@
-//! Sessions on the server: who stands in the way, who is to be killed, and that they are seen gone.
+//! Lists the sessions on a server, finds those that block a switchover, kills sessions and confirms that they
+//! are gone.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,43 +14,45 @@ use crate::{
     session::{ResultSet, Row, literal},
 };
 
-/// Pause between two looks at sessions that are being killed.
+/// Polling interval for sessions that are being killed.
 pub(in crate::executor) const LOOK_AFTER: Duration = Duration::from_millis(5);
-/// InnoDB renews its list of transactions when nobody has read it for 100 ms.
+/// InnoDB refreshes its transaction list only after it has not been read for 100 ms.
 const LIST_RENEWED_AFTER: Duration = Duration::from_millis(110);
-/// Unknown thread id: it has gone by itself.
+/// Unknown thread id: the session has already ended.
 pub(in crate::executor) const NO_SUCH_THREAD: u16 = 1094;
-/// Not the owner of that thread: its account has SYSTEM_USER (MySQL 8.4 manual, 8.2.11), ours has not.
+/// Not the owner of the thread: its account has SYSTEM_USER and Quorate's does not (MySQL 8.4 manual,
+/// 8.2.11).
 const NOT_OWNER: u16 = 1095;
-/// Node numbers whose sessions are looked for besides those that are known.
+/// Session locks are checked for all node ids up to this one, in addition to the known nodes.
 const NODES_TRIED: u64 = 32;
-/// Kills in one round trip.
+/// The maximum number of kills per round trip.
 const KILLS_MAX: usize = 200;
-/// What a session that may not be killed means.
-pub(super) const NOT_KILLED: &str = "sessions of accounts with SYSTEM_USER may not be killed by this account";
+/// The explanation for sessions that this account may not kill.
+pub(super) const NOT_KILLED: &str =
+    "Quorate's account is not allowed to kill sessions of accounts with SYSTEM_USER";
 /// A statement shown to an operator is cut to this many characters.
 const STATEMENT_MAX: usize = 200;
-/// Longest user or host that is shown.
+/// A user or host name shown to an operator is cut to this many characters.
 const NAME_MAX: usize = 255;
 
-/// Prepared XA transactions that are named in a sentence.
+/// The maximum number of prepared XA transactions that a message lists.
 const XA_NAMED: usize = 5;
 
-/// A client session or a scheduled event at work: neither the server's own threads, nor replication, nor a session of Quorate's
-/// account.
+/// A client session or an executing scheduled event. Excludes server threads, replication, and sessions of
+/// Quorate's account.
 pub(super) struct Client {
     id: u64,
     user: String,
     host: String,
     command: String,
     statement: String,
-    /// How long its statement has run, or it has been idle.
+    /// How long the session has been running its statement, or has been idle.
     in_state: Age,
-    /// Its open transaction, where it has one: id and age.
+    /// The id and age of its open transaction, if any.
     transaction: Option<(String, Age)>,
 }
 
-/// An age as precise as the server tells it, milliseconds.
+/// Bounds on an age in milliseconds. Servers report some ages only in whole seconds.
 #[derive(Debug, Clone, Copy)]
 struct Age {
     at_least: u64,
@@ -64,34 +67,31 @@ impl Age {
 }
 
 impl Client {
-    /// The server is killing it; its client has been cut off.
+    /// Returns whether the session is being killed. Its client is already disconnected.
     pub(super) fn is_killed(&self) -> bool {
         self.command.eq_ignore_ascii_case("Killed")
     }
 
-    /// Connection id.
     pub(super) fn id(&self) -> u64 {
         self.id
     }
 
-    /// It waits for its client.
     pub(super) fn is_idle(&self) -> bool {
         self.command.eq_ignore_ascii_case("Sleep")
     }
 
-    /// It is a scheduled event at work: nobody logged in for it.
+    /// Returns whether this is an executing scheduled event rather than a login.
     pub(super) fn is_event(&self) -> bool {
         self.command.eq_ignore_ascii_case("Connect")
     }
 
-    /// It runs a statement or holds a transaction open.
+    /// Returns whether the session is running a statement or has an open transaction.
     pub(super) fn is_writer(&self) -> bool {
         !self.is_killed() && (self.transaction.is_some() || !self.is_idle())
     }
 }
 
-/// Lists client sessions. InnoDB renews its list of transactions only when nobody has read it for 100 ms: transactions
-/// may be missing from a list taken sooner after another.
+/// Lists client sessions. Transactions may be missing if InnoDB's list was read less than 100 ms ago.
 pub(super) async fn clients(run: &mut Run<'_>) -> Result<Vec<Client>, StepEnd> {
     let table = run.profile()?.process_list();
     let own = literal(&run.options.account.user);
@@ -99,7 +99,7 @@ pub(super) async fn clients(run: &mut Run<'_>) -> Result<Vec<Client>, StepEnd> {
         Flavor::MySql => "p.TIME*1000",
         Flavor::MariaDb => "CAST(p.TIME_MS AS SIGNED)",
     };
-    // InnoDB tells the start of a transaction in the machine's time zone, whatever the session's.
+    // InnoDB reports a transaction's start in the system time zone, regardless of the session's.
     let sql = format!(
         "SELECT p.ID AS id, p.USER AS user, p.HOST AS host, p.COMMAND AS command, {in_state} AS in_state_ms, \
          LEFT(p.INFO,{STATEMENT_MAX}) AS statement, t.trx_id AS transaction_id, TIMESTAMPDIFF(MICROSECOND, \
@@ -120,11 +120,11 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
     let text = |name: &str| row.words(name, STATEMENT_MAX.max(NAME_MAX));
     let in_state: i64 = row.number("in_state_ms").unwrap_or(0);
     let in_state = match flavor {
-        // A difference of two whole seconds.
+        // The value is the difference of two times in whole seconds.
         Flavor::MySql => Age::between(in_state.saturating_sub(1000), in_state.saturating_add(1000)),
         Flavor::MariaDb => Age::between(in_state, in_state),
     };
-    // Began at a whole second, rounded down.
+    // The start time is rounded down to a whole second.
     let in_transaction =
         row.number::<i64>("in_transaction_ms").map(|ms| Age::between(ms.saturating_sub(1000), ms));
     Some(Client {
@@ -138,8 +138,8 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
     })
 }
 
-/// How prepared XA transactions are asked for. MySQL names them only to accounts with XA_RECOVER_ADMIN, and gives everybody else an
-/// error: there they are counted first.
+/// Returns the query for prepared XA transactions. On MySQL it only counts them, because `XA RECOVER` fails
+/// without XA_RECOVER_ADMIN.
 pub(super) fn xa_question(flavor: Flavor) -> &'static str {
     match flavor {
         Flavor::MySql => {
@@ -149,49 +149,50 @@ pub(super) fn xa_question(flavor: Flavor) -> &'static str {
     }
 }
 
-/// What no fence holds, in a sentence, by the answer to [`xa_question`]: `XA COMMIT` of a prepared transaction passes
-/// `super_read_only`, and `read_only` of a MariaDB without MDEV-30978.
-pub(super) async fn prepared_xa(run: &mut Run<'_>, answer: &ResultSet) -> Option<String> {
-    let named = |set: &ResultSet| -> Vec<String> {
+/// Returns a warning about prepared XA transactions, given the result of [`xa_question`]. No fence stops
+/// them: `XA COMMIT` succeeds despite `super_read_only`, and despite `read_only` on MariaDB without the fix
+/// for MDEV-30978.
+pub(super) async fn prepared_xa(run: &mut Run<'_>, result: &ResultSet) -> Option<String> {
+    let names_in = |set: &ResultSet| -> Vec<String> {
         set.rows().map(|row| format!("'{}'", row.words("data", STATEMENT_MAX))).collect()
     };
     if run.flavor() == Flavor::MariaDb {
-        let names = named(answer);
+        let names = names_in(result);
         return xa_in_words(names.len(), &names);
     }
-    let counted = answer.first().and_then(|row| row.number("n")).unwrap_or(0);
+    let counted = result.first().and_then(|row| row.number("n")).unwrap_or(0);
     if counted == 0 {
         return None;
     }
-    let names = run.ask("XA RECOVER").await.unwrap_or_default().first().map(named).unwrap_or_default();
+    let names = run.ask("XA RECOVER").await.unwrap_or_default().first().map(names_in).unwrap_or_default();
     xa_in_words(if names.is_empty() { counted } else { names.len() }, &names)
 }
 
 fn xa_in_words(count: usize, names: &[String]) -> Option<String> {
-    let which = match names {
-        [] => "GRANT XA_RECOVER_ADMIN lets Quorate name them".to_owned(),
+    let list = match names {
+        [] => "grant XA_RECOVER_ADMIN to Quorate's account to list them".to_owned(),
         some if some.len() > XA_NAMED => format!("{}, ...", some[..XA_NAMED].join(", ")),
         all => all.join(", "),
     };
     (count > 0).then(|| {
         format!(
-            "{count} {PREPARED_XA} transaction{} ({which}): XA COMMIT passes read-only, no fence holds it; their coordinator \
-             must end them on the primary alone",
+            "{count} {PREPARED_XA} transaction{} ({list}). XA COMMIT succeeds despite read-only, so \
+             no fence stops it. The transaction manager must commit or roll back only on the primary",
             if count == 1 { "" } else { "s" }
         )
     })
 }
 
-/// What a round of kills came to.
+/// The result of killing a list of connections.
 #[derive(Debug, Default)]
 pub(super) struct Killed {
-    /// Connections that were there to be killed.
+    /// The number of connections that existed and were killed.
     pub(super) done: u32,
-    /// Connections of accounts above ours, which the server does not let us kill.
+    /// Connections that Quorate's account is not allowed to kill.
     pub(super) not_ours: Vec<u64>,
 }
 
-/// Kills connections, in as few round trips as the server's answers allow: an error ends a multi-statement.
+/// Kills connections in as few round trips as possible. Each error ends a batch, so the rest is sent again.
 pub(super) async fn kill(run: &mut Run<'_>, ids: &[u64]) -> Result<Killed, StepEnd> {
     let mut killed = Killed::default();
     let mut from = 0;
@@ -221,13 +222,13 @@ pub(in crate::executor) fn kill_connection(id: u64) -> String {
     format!("KILL CONNECTION {id}")
 }
 
-/// The connection ids of those clients that `chosen` picks.
+/// Returns the connection ids of the clients that `chosen` selects.
 pub(super) fn ids<'a>(clients: &'a [Client], chosen: impl Fn(&Client) -> bool + 'a) -> Vec<u64> {
     clients.iter().filter(|client| chosen(client)).map(|client| client.id).collect()
 }
 
-/// Kills client sessions that hold transactions open, run statements or hold tables, as far as the server shows them.
-/// Two looks: at the first, InnoDB's list may be an old one.
+/// Kills the client sessions that have an open transaction, a running statement or a visible table lock. It
+/// makes two passes, because InnoDB's transaction list may be stale in the first.
 pub(super) async fn kill_writers(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
     let mut killed = kill_writers_seen(run).await?;
     if run.left() > LIST_RENEWED_AFTER {
@@ -250,7 +251,7 @@ async fn kill_writers_seen(run: &mut Run<'_>) -> Result<Killed, StepEnd> {
 }
 
 impl Client {
-    /// What it is that runs, and since when.
+    /// Returns the kind of the session's current work and its age, or `None` if it has none.
     fn occupation(&self) -> Option<(&'static str, Age)> {
         match &self.transaction {
             _ if self.is_killed() => None,
@@ -260,7 +261,7 @@ impl Client {
         }
     }
 
-    /// Whether `later` is still at the same thing.
+    /// Returns whether `later` shows this session still in the same transaction or statement.
     fn goes_on_as(&self, later: &Client) -> bool {
         self.id == later.id
             && match (&self.transaction, &later.transaction) {
@@ -276,32 +277,34 @@ impl Client {
     }
 }
 
-/// Lists client sessions whose statement or transaction is older than `older_than_ms`, and explicit table locks.
-/// Servers tell ages by the second, a second too much or too little: who may be older is looked at again after that
-/// time, and is if it is still at the same thing.
+/// Lists client sessions whose statement or transaction is older than `older_than_ms`, and explicit table
+/// locks.
+///
+/// Reported ages can be wrong by a second. A session that may be old enough is therefore watched for
+/// `older_than_ms`, and counts if it is still doing the same work.
 pub(super) async fn list_blockers(run: &mut Run<'_>, older_than_ms: u64) -> Result<StepEnd, StepEnd> {
     let mut blockers = Vec::new();
-    let mut doubtful = Vec::new();
+    let mut uncertain = Vec::new();
     for client in clients(run).await? {
         match client.occupation() {
             Some((kind, age)) if age.at_least >= older_than_ms => {
                 blockers.push(client.blocker(kind, age.at_least))
             }
-            Some((_, age)) if age.at_most >= older_than_ms => doubtful.push(client),
+            Some((_, age)) if age.at_most >= older_than_ms => uncertain.push(client),
             _ => {}
         }
     }
-    let (began, long) = (Instant::now(), Duration::from_millis(older_than_ms).min(run.left()));
-    while !doubtful.is_empty() {
-        // Nearly all are over by the next look: a switchover does not stand still for as long as a long one takes.
-        tokio::time::sleep(LIST_RENEWED_AFTER.min(long.saturating_sub(began.elapsed()))).await;
+    let (began, watch_for) = (Instant::now(), Duration::from_millis(older_than_ms).min(run.left()));
+    while !uncertain.is_empty() {
+        // Almost all of these finish before the next poll, so a switchover rarely waits for the whole period.
+        tokio::time::sleep(LIST_RENEWED_AFTER.min(watch_for.saturating_sub(began.elapsed()))).await;
         let later = clients(run).await?;
-        doubtful.retain(|earlier| later.iter().any(|later| earlier.goes_on_as(later)));
-        if began.elapsed() < long {
+        uncertain.retain(|earlier| later.iter().any(|later| earlier.goes_on_as(later)));
+        if began.elapsed() < watch_for {
             continue;
         }
         for later in later {
-            let same = doubtful.iter().any(|earlier| earlier.goes_on_as(&later));
+            let same = uncertain.iter().any(|earlier| earlier.goes_on_as(&later));
             if let Some((kind, age)) = later.occupation().filter(|_| same) {
                 blockers.push(later.blocker(kind, age.at_least.max(older_than_ms)));
             }
@@ -310,11 +313,11 @@ pub(super) async fn list_blockers(run: &mut Run<'_>, older_than_ms: u64) -> Resu
     }
     blockers.extend(table_locks(run).await?);
     let prepared = match run.ask(xa_question(run.flavor())).await?.first() {
-        Some(answer) => prepared_xa(run, answer).await,
+        Some(result) => prepared_xa(run, result).await,
         None => None,
     };
-    let past_any_fence = [(PREPARED_XA, prepared), (UNSEEN_EVENTS, events::beyond_reach(run).await?)];
-    let found = past_any_fence.into_iter().filter_map(|(kind, statement)| Some((kind, statement?)));
+    let unfenceable = [(PREPARED_XA, prepared), (UNSEEN_EVENTS, events::beyond_reach(run).await?)];
+    let found = unfenceable.into_iter().filter_map(|(kind, statement)| Some((kind, statement?)));
     blockers.extend(found.map(|(kind, statement)| Blocker {
         id: 0,
         user: String::new(),
@@ -326,11 +329,11 @@ pub(super) async fn list_blockers(run: &mut Run<'_>, older_than_ms: u64) -> Resu
     Ok(StepEnd::Done(StepReport { blockers, ..StepReport::default() }))
 }
 
-/// Sessions that hold tables by LOCK TABLES, where the server shows metadata locks.
+/// Lists the sessions that hold `LOCK TABLES` locks, if the server exposes metadata locks.
 async fn table_locks(run: &mut Run<'_>) -> Result<Vec<Blocker>, StepEnd> {
     let profile = run.profile()?;
     if profile.flavor == Flavor::MariaDb || !profile.performance_schema {
-        run.note("table locks could not be listed: the server shows no metadata locks");
+        run.note("table locks could not be listed, because the server does not expose metadata locks");
         return Ok(Vec::new());
     }
     let own = literal(&run.options.account.user);
@@ -359,86 +362,89 @@ async fn table_locks(run: &mut Run<'_>) -> Result<Vec<Blocker>, StepEnd> {
         .collect())
 }
 
-/// Kills executor sessions of the group's other nodes and sees them gone.
+/// Kills the other nodes' executor sessions and waits until they are gone.
 pub(super) async fn kill_predecessors(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
     let others = Others::of(run);
-    let (facts, seen) = others.look(run).await?;
-    let (facts, killed) = others.end(run, facts, seen).await?;
+    let (facts, sessions) = others.look(run).await?;
+    let (facts, killed) = others.end(run, facts, sessions).await?;
     Ok(StepEnd::Done(StepReport { killed, facts: Some(Box::new(facts)), ..StepReport::default() }))
 }
 
-/// Ends the executor sessions of other nodes, where that was not done in this term: what they had sent would undo what is
-/// done now, when it lands. The facts behind that.
+/// Kills the other nodes' executor sessions, unless that was already done in this term. A late statement from
+/// one of them could undo this step. Returns the facts read afterwards.
 pub(super) async fn alone(run: &mut Run<'_>) -> Result<ServerFacts, StepEnd> {
     let others = Others::unless_gone(run);
-    let (facts, seen) = others.look(run).await?;
-    let (facts, killed) = others.end(run, facts, seen).await?;
+    let (facts, sessions) = others.look(run).await?;
+    let (facts, killed) = others.end(run, facts, sessions).await?;
     if killed > 0 {
-        run.note(format!("ended {killed} executor sessions of other nodes"));
+        run.note(format!("killed {killed} executor session(s) of other nodes"));
     }
     Ok(facts)
 }
 
-/// The executor sessions of the group's other nodes on this server, by their marks.
+/// Finds and kills the other nodes' executor sessions on this server, by their session locks.
 pub(super) struct Others {
-    /// None where they are known to be gone.
+    /// The query for the lock holders. `None` if the sessions are known to be gone.
     question: Option<String>,
 }
 
 impl Others {
-    /// A node that was removed, or of which this one has not heard yet, may have left a session too: numbers are small.
+    /// Creates a search for all other nodes. A removed or still unknown node may have left a session too, so
+    /// all small node ids are included.
     pub(super) fn of(run: &Run<'_>) -> Self {
-        let (marks, own) = (run.options.marks(), run.options.node);
+        let (locks, own) = (run.options.marks(), run.options.node);
         let nodes: BTreeSet<u64> = run.options.nodes.iter().copied().chain(1..=NODES_TRIED).collect();
-        let select = |node: u64| format!("SELECT IS_USED_LOCK({}) AS id", literal(&marks.of(node)));
+        let select = |node: u64| format!("SELECT IS_USED_LOCK({}) AS id", literal(&locks.of(node)));
         let selects: Vec<String> = nodes.into_iter().filter(|node| *node != own).map(select).collect();
         Self { question: Some(selects.join(" UNION ALL ")) }
     }
 
-    /// None of them is looked for where they were seen gone in this term.
+    /// Creates a search that is skipped if the sessions were already confirmed gone in this term.
     pub(super) fn unless_gone(run: &Run<'_>) -> Self {
         let gone = run.is_alone() || planted(Mistake::OthersLeftAtStop);
         if gone { Self { question: None } } else { Self::of(run) }
     }
 
-    /// Does `statements`, and then sees which of them are there.
+    /// Runs `statements`, then returns the facts and the connection ids of the other nodes' sessions.
     pub(super) async fn after(
         &self,
         run: &mut Run<'_>,
         statements: &[String],
     ) -> Result<(ServerFacts, Vec<u64>), Stopped> {
-        let Some(question) = &self.question else { return Ok((run.change(statements).await?, Vec::new())) };
-        let (facts, holders) = run.change_and_ask(statements, question).await?;
+        let Some(query) = &self.question else { return Ok((run.change(statements).await?, Vec::new())) };
+        let (facts, holders) = run.change_and_ask(statements, query).await?;
         Ok((facts, holders.rows().filter_map(|row| row.number("id")).collect()))
     }
 
-    /// Sees which of them are there.
+    /// Returns the facts and the connection ids of the other nodes' sessions.
     pub(super) async fn look(&self, run: &mut Run<'_>) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
-        let seen = self.after(run, &[]).await;
-        seen.map_err(|stopped| run.ended(stopped))
+        let sessions = self.after(run, &[]).await;
+        sessions.map_err(|stopped| run.ended(stopped))
     }
 
-    /// Kills those that were seen with `facts`, and sees them gone: what they had sent has landed by then, or never will. A
-    /// node may open its next session at once, and sends nothing over that which was allowed before. The facts behind the
-    /// last look, and how many were killed.
+    /// Kills `sessions` and waits until they are gone. By then their statements have either run or never
+    /// will. A node may reconnect at once, but its earlier permits do not cover the new session.
+    ///
+    /// Returns the latest facts and the number of sessions killed.
     pub(super) async fn end(
         &self,
         run: &mut Run<'_>,
         facts: ServerFacts,
-        seen: Vec<u64>,
+        sessions: Vec<u64>,
     ) -> Result<(ServerFacts, u32), StepEnd> {
-        let killed = u32::try_from(seen.len()).unwrap_or(u32::MAX);
-        let (mut facts, mut left) = (facts, seen);
-        while !left.is_empty() {
-            let (after, now) = self.kill(run, &left).await?;
+        let killed = u32::try_from(sessions.len()).unwrap_or(u32::MAX);
+        let (mut facts, mut remaining) = (facts, sessions);
+        while !remaining.is_empty() {
+            let (after, current) = self.kill(run, &remaining).await?;
             facts = after;
-            left.retain(|id| now.contains(id));
-            if !left.is_empty() && run.left() <= LOOK_AFTER {
-                return Err(
-                    run.unknown(format!("{} executor sessions of other nodes are not seen gone", left.len()))
-                );
+            remaining.retain(|id| current.contains(id));
+            if !remaining.is_empty() && run.left() <= LOOK_AFTER {
+                return Err(run.unknown(format!(
+                    "{} executor session(s) of other nodes could not be confirmed gone",
+                    remaining.len()
+                )));
             }
-            if !left.is_empty() {
+            if !remaining.is_empty() {
                 tokio::time::sleep(LOOK_AFTER).await;
             }
         }
@@ -446,11 +452,12 @@ impl Others {
         Ok((facts, killed))
     }
 
-    /// In one round trip, unless one of them went by itself meanwhile.
+    /// Kills the sessions and lists those that remain. This takes one round trip unless one has already
+    /// ended.
     async fn kill(&self, run: &mut Run<'_>, ids: &[u64]) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
         let kills: Vec<String> = ids.iter().map(|id| kill_connection(*id)).collect();
         match self.after(run, &kills).await {
-            Ok(seen) => Ok(seen),
+            Ok(sessions) => Ok(sessions),
             Err(Stopped::At(..)) => {
                 kill(run, ids).await?;
                 self.look(run).await

@@ -1,4 +1,4 @@
-//! Reads the server from which a step's target is to replicate, over a connection of its own.
+//! Reads the source of a step's target, over a separate connection.
 
 use crate::{
     executor::batch::Run,
@@ -6,7 +6,8 @@ use crate::{
     session::{FactsReader, Purpose, Session, SessionOptions},
 };
 
-/// Returns the facts of the server at `address`, including what it has purged. The error is a predicate for that server.
+/// Returns the facts of the server at `address`, including its purged set. The error text is meant to follow
+/// that address in a sentence.
 pub(super) async fn read(run: &mut Run<'_>, address: &Address) -> Result<ServerFacts, String> {
     let (options, within) = (run.options.clone(), run.left() / 2);
     let read = async {
@@ -20,6 +21,6 @@ pub(super) async fn read(run: &mut Run<'_>, address: &Address) -> Result<ServerF
     };
     match tokio::time::timeout(within, read).await {
         Ok(read) => read.map_err(|why| format!("cannot be read ({why})")),
-        Err(_) => Err("does not answer".to_owned()),
+        Err(_) => Err("does not respond".to_owned()),
     }
 }

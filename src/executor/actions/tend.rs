@@ -11,17 +11,17 @@ use crate::{
     model::gtid::GtidSet,
 };
 
-/// Bound of the wait for running statements, seconds.
+/// How long `ReadOnly` waits for running statements.
 const LOCK_WAIT_S: u64 = 2;
 
-pub(super) async fn tend(run: &mut Run<'_>, chore: &Chore) -> Result<StepEnd, StepEnd> {
-    match chore {
+pub(super) async fn tend(run: &mut Run<'_>, command: &Chore) -> Result<StepEnd, StepEnd> {
+    match command {
         Chore::Replicate { channel, on: true } => start(run, channel).await,
         Chore::Replicate { channel, on: false } => stop(run, channel).await,
         Chore::ReadOnly { on: true } => fence::make_read_only(run, LOCK_WAIT_S).await,
         Chore::ReadOnly { on: false } => fence::make_writable(run, &GtidSet::empty(run.flavor())).await,
         Chore::Delay { channel, seconds } => delay(run, channel, *seconds).await,
-        // LOCAL: else a replica would write it, with a GTID of its own.
+        // Without LOCAL, a replica would log the statement under a GTID of its own.
         Chore::FlushLogs => Ok(done(run.change_all(&["FLUSH LOCAL BINARY LOGS".to_owned()]).await?)),
         Chore::PurgeLogs { before, delayed } => purge::purge(run, before, delayed).await,
         Chore::Skip { channel } => {
@@ -43,7 +43,7 @@ pub(super) async fn tend(run: &mut Run<'_>, chore: &Chore) -> Result<StepEnd, St
         Chore::Persist { settings } => persist::persist(run, settings).await,
         Chore::Pair { channel, options } => point::pair(run, channel, options).await,
         Chore::Mark { name } => place::mark(run, name).await,
-        Chore::FindPlace { behind } => place::find(run, behind.as_ref()).await,
+        Chore::FindPlace { behind: wanted } => place::find(run, wanted.as_ref()).await,
         Chore::Stand { channel } => coordinates::stand(run, channel).await,
         Chore::GoOn { channel, until: (file, position) } => {
             coordinates::go_on(run, channel, (file, *position)).await

@@ -1,4 +1,4 @@
-//! The proof by a write.
+//! The test write that verifies a new primary.
 
 use crate::{
     core::step::StepEnd,
@@ -9,7 +9,7 @@ use crate::{
 /// Unknown database; no such table.
 const NOT_THERE: [u16; 2] = [1049, 1146];
 
-/// The schema, and the table of the proof.
+/// Creates the schema and the table for the test write.
 pub(super) const CREATE: [&str; 2] = [
     "CREATE DATABASE IF NOT EXISTS quorate",
     "CREATE TABLE IF NOT EXISTS quorate.verified_write (recovery VARCHAR(128) CHARACTER SET ascii NOT NULL PRIMARY KEY, \
@@ -21,11 +21,11 @@ const NOT_ALLOWED: u16 = 1142;
 /// Lock wait timeout exceeded.
 const LOCK_WAIT_OVER: u16 = 1205;
 
-/// Writes a row keyed by `recovery`. Accounts with administrative rights write through `read_only`, so the switches
-/// are read back too: only both together prove that clients can write.
+/// Writes a row keyed by `recovery`. Administrative accounts can write despite `read_only`, so the read-only
+/// settings are checked too. Only both together prove that clients can write.
 ///
-/// Where the row cannot be written for a reason that holds no client up, the switches count alone, and the note says so: a
-/// cluster without a primary helps nobody who forgot a grant.
+/// If the row cannot be written for a reason that does not affect clients, such as a missing grant, the
+/// settings alone decide and the note says so. That is better than leaving the cluster without a primary.
 pub(super) async fn write(run: &mut Run<'_>, recovery: &str, epoch: u64) -> Result<StepEnd, StepEnd> {
     let node = run.options.node;
     let insert = format!(
@@ -43,14 +43,18 @@ pub(super) async fn write(run: &mut Run<'_>, recovery: &str, epoch: u64) -> Resu
         }
         Err(stopped) if code(&stopped).is_some_and(|code| NOT_THERE.contains(&code)) => {
             match run.change(&CREATE.map(str::to_owned)).await {
-                // Its rows could be written: a lock like that of FLUSH TABLES WITH READ LOCK would have held the first try up.
+                // Clients can write rows: a lock such as FLUSH TABLES WITH READ LOCK would have blocked the
+                // first INSERT.
                 Err(stopped) if code(&stopped) == Some(LOCK_WAIT_OVER) => {
-                    return by_its_switches(run, "its table is not there, and a backup holds off making it")
-                        .await;
+                    return by_its_switches(
+                        run,
+                        "the table does not exist, and a backup's lock blocks creating it",
+                    )
+                    .await;
                 }
                 Err(stopped) => Err(stopped),
                 Ok(_) => {
-                    run.note("made the schema `quorate`");
+                    run.note("created the schema `quorate`");
                     run.change(&[insert]).await
                 }
             }
@@ -59,10 +63,9 @@ pub(super) async fn write(run: &mut Run<'_>, recovery: &str, epoch: u64) -> Resu
     };
     match written {
         Ok(facts) if facts.writable() => Ok(done(facts)),
-        Ok(_) => {
-            Err(run
-                .unknown("the row was written, but clients cannot write: the server is read-only".to_owned()))
-        }
+        Ok(_) => Err(run.unknown(
+            "the test row was written, but clients cannot write because the server is read-only".to_owned(),
+        )),
         Err(stopped) => Err(run.ended(stopped)),
     }
 }
@@ -70,10 +73,11 @@ pub(super) async fn write(run: &mut Run<'_>, recovery: &str, epoch: u64) -> Resu
 async fn by_its_switches(run: &mut Run<'_>, why: &str) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     if !facts.writable() {
-        return Err(run.refuse(format!("clients cannot write, and neither can this account: {why}")));
+        return Err(run.refuse(format!("clients cannot write, and the test write failed: {why}")));
     }
     run.note(format!(
-        "no row could be written ({why}): the server says that clients can write, and nothing proves it"
+        "the server reports that it is writable, but no test row could be written to verify that \
+         ({why})"
     ));
     Ok(done(facts))
 }

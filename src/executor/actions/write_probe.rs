@@ -1,4 +1,4 @@
-//! The probe write as the executor's main session sees it. The write itself is in `executor::write_probe`.
+//! The main session's part in probe writes. The write itself is in `executor::write_probe`.
 
 use super::sessions;
 use crate::{
@@ -8,10 +8,11 @@ use crate::{
 
 /// Refuses to write in the executor's main session, where a write that hangs would block every other step.
 pub(super) async fn write(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
-    Err(run.refuse("a probe write runs in a session of its own"))
+    Err(run.refuse("a probe write must run in its own session"))
 }
 
-/// Kills a probe write that hangs. It would hold off `read_only`, and commit as an errant transaction once the disk has space.
+/// Kills a probe write that hangs. It would block `read_only`, and commit as an errant transaction once the
+/// disk has space.
 pub(super) async fn kill_hung(run: &mut Run<'_>) -> Result<(), StepEnd> {
     let sets = run.ask(&format!("SELECT IS_USED_LOCK('{LOCK}') AS id")).await?;
     let holder: Option<u64> = sets.first().and_then(|set| set.first()?.number("id"));

@@ -1,5 +1,5 @@
-//! This node's memory of the GTIDs that restored MariaDB servers have inherited (see [`history`]). Every reading of a server passes
-//! through it, so that probes, plans and steps compare the same sets.
+//! This node's cache of the GTIDs that restored MariaDB servers have inherited (see [`history`]). It is
+//! applied to every reading of a server, so that probes, plans and steps compare the same sets.
 
 use std::{
     collections::BTreeMap,
