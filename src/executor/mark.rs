@@ -1,9 +1,10 @@
-//! The mark on executor sessions: a user-level lock, released by the server when the session has really ended. Works
-//! with performance_schema off, over any number of nodes, and for sessions whose client is long gone.
+//! The session lock: a user-level lock that identifies a node's executor session. The server releases it only
+//! when the session has really ended. It works without `performance_schema`, for any number of nodes, and for
+//! sessions whose client has long disconnected.
 
 use crate::session::{ResultSet, literal};
 
-/// Lock names for one group. A lock name has 64 characters at most (MySQL 8.4 manual, 14.14).
+/// The session lock names of one group. A lock name has at most 64 characters (MySQL 8.4 manual, 14.14).
 #[derive(Debug, Clone)]
 pub(super) struct Marks {
     prefix: String,
@@ -21,19 +22,21 @@ impl Marks {
         Self { prefix }
     }
 
-    /// Name of a node's mark.
+    /// Returns the name of a node's session lock.
     pub(super) fn of(&self, node: u64) -> String {
         format!("{}{node}", self.prefix)
     }
 
-    /// Takes a node's mark for the session it runs on, or tells who holds it; waits for nothing.
+    /// Returns the statement that takes a node's session lock without waiting, or reports the connection that
+    /// holds it.
     pub(super) fn take(&self, node: u64) -> String {
-        let mark = literal(&self.of(node));
-        format!("SELECT GET_LOCK({mark},0) AS got, IFNULL(IS_USED_LOCK({mark}),0) AS holder")
+        let lock = literal(&self.of(node));
+        format!("SELECT GET_LOCK({lock},0) AS got, IFNULL(IS_USED_LOCK({lock}),0) AS holder")
     }
 }
 
-/// Who holds the mark, when it was not taken; 0 where the holder ended just then.
+/// Returns the connection id of the lock's holder, or `None` if the lock was acquired. The id is 0 if the
+/// holder ended at that moment.
 pub(super) fn holder(sets: &[ResultSet]) -> Option<u64> {
     let row = sets.first().and_then(ResultSet::first)?;
     match row.switch("got") {
@@ -47,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_fits_a_lock_name() {
+    fn lock_name_has_at_most_64_characters() {
         assert_eq!(Marks::new("demo").of(3), "quorate/exec/demo/3");
         for group in ["x".repeat(200), "ä".repeat(30)] {
             assert!(Marks::new(&group).of(u64::MAX).chars().count() <= 64);

@@ -1,11 +1,13 @@
-//! Whether a server that is read-only could be written to if it were opened now, asked without writing: a lock that a backup,
-//! a long ALTER or a person holds shows before anything depends on it.
+//! Checks, without writing, whether writes would block if a read-only server were made writable now. This
+//! reveals a lock held by a backup, a long ALTER or an operator before a promotion depends on the server.
 //!
-//! A locking read of the table that proves a write takes the locks that the write would take, and no row; where only
-//! `read_only` stands in its way, that says so behind the locks. MariaDB's backups hold up the commit alone in their last stage:
-//! there a transaction that did nothing is prepared, which waits for the same, and rolled back. Both ride behind the facts, in a
-//! round trip that is made anyway, and are the last in it: their error costs nothing that was read.
-//! (Measured on MySQL 9.7 and MariaDB 10.11; neither leaves anything in a binlog.)
+//! A locking read of the test write's table takes the same locks as the write, but no row. An error about
+//! `read_only` comes only after those locks were granted. In its last stage a MariaDB backup blocks only
+//! commits, so there an empty XA transaction is also prepared, which waits for the same lock, and rolled
+//! back.
+//!
+//! The check is appended to the query for the facts. It needs no extra round trip, and its error loses
+//! nothing that was read. (Measured on MySQL 9.7 and MariaDB 10.11. Neither writes anything to the binlog.)
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -14,24 +16,26 @@ use crate::{
     session::{Answer, ResultSet},
 };
 
-/// How long MySQL waits for a lock before it ends the read by itself, milliseconds. MariaDB need not wait at all.
+/// How long MySQL waits for a lock before it aborts the read. MariaDB does not need to wait at all.
 const PATIENCE_MS: u64 = 20;
-/// Name of the column behind which the question begins. Its value: whether clients' transactions would be read-only.
+/// The column of the check's first result set. Its value says whether clients' transactions would be
+/// read-only.
 const MARK: &str = "quorate_opening";
 /// Lock wait timeout exceeded; maximum execution time exceeded (MySQL, MariaDB).
 const HELD_OFF: [u16; 3] = [1205, 3024, 1969];
 
-/// What that means.
-const LOCKED: &str = "writes would wait there for a lock (a backup's, FLUSH TABLES WITH READ LOCK, LOCK TABLES, or an ALTER under way)";
+/// The message for those errors.
+const LOCKED: &str =
+    "writes would wait for a lock (a backup, FLUSH TABLES WITH READ LOCK, LOCK TABLES or a running ALTER)";
 
-/// Transactions are told apart by name; one whose session was killed in the middle keeps its own.
+/// A counter that makes each XA id unique, because a transaction whose session was killed keeps its id.
 static ASKED: AtomicU32 = AtomicU32::new(0);
 
-/// The question, behind what is read.
+/// Returns the SQL of the check, to be appended to the query for the facts.
 pub(super) fn question(flavor: Flavor) -> String {
     let read = "1 FROM quorate.verified_write LIMIT 0 FOR UPDATE";
     match flavor {
-        // `transaction_read_only` goes off with `read_only` there (see `make_writable`).
+        // On MySQL, `make_writable` also switches `transaction_read_only` off, so it is no obstacle.
         Flavor::MySql => {
             format!("SELECT 0 AS {MARK}; SELECT /*+ MAX_EXECUTION_TIME({PATIENCE_MS}) */ {read}")
         }
@@ -46,21 +50,23 @@ pub(super) fn question(flavor: Flavor) -> String {
     }
 }
 
-/// Takes the question's part out of an answer; why writes would wait or fail, where they would. What else may be wrong with the
-/// table (it is not there yet, or the account may not use it) holds no client up.
-pub(super) fn take(answer: &mut Answer) -> Option<String> {
-    let mark = |set: &ResultSet| set.first().and_then(|row| row.switch(MARK));
-    let at = answer.sets.iter().rposition(|set| mark(set).is_some())?;
-    let transactions_read_only = mark(&answer.sets[at]) == Some(true);
-    answer.sets.truncate(at);
-    let error = answer.error.take();
+/// Removes the check's results from `response`, and returns why writes would block or fail. Other errors,
+/// such as a missing table or grant, do not affect clients and are ignored.
+pub(super) fn take(response: &mut Answer) -> Option<String> {
+    let first_column = |set: &ResultSet| set.first().and_then(|row| row.switch(MARK));
+    let at = response.sets.iter().rposition(|set| first_column(set).is_some())?;
+    let transactions_read_only = first_column(&response.sets[at]) == Some(true);
+    response.sets.truncate(at);
+    let error = response.error.take();
     let locked = error.filter(|error| error.code().is_some_and(|code| HELD_OFF.contains(&code)));
     if let Some(error) = locked {
-        tracing::debug!(%error, "writes would wait");
+        tracing::debug!(%error, "a lock would block writes on the server");
         return Some(LOCKED.to_owned());
     }
     transactions_read_only.then(|| {
-        "its global tx_read_only is on, and makes clients' transactions read-only: SET GLOBAL tx_read_only=OFF".to_owned()
+        "the global tx_read_only is on, which makes clients' transactions read-only. Run SET GLOBAL \
+         tx_read_only=OFF"
+            .to_owned()
     })
 }
 
@@ -73,16 +79,16 @@ mod tests {
         ResultSet::new(vec![column.to_owned()], vec![vec![Some(value.to_owned())]])
     }
 
-    fn answer(sets: usize, marked: bool, error: Option<u16>) -> Answer {
+    fn answer(sets: usize, with_check: bool, error: Option<u16>) -> Answer {
         let mut sets: Vec<ResultSet> = (0..sets).map(|_| set("facts", "1")).collect();
-        sets.extend(marked.then(|| set(MARK, "0")));
+        sets.extend(with_check.then(|| set(MARK, "0")));
         let error =
             error.map(|code| SessionError::Server { code, state: String::new(), message: "words".into() });
         Answer { sets, error }
     }
 
     #[test]
-    fn only_a_lock_holds_an_opening_off() {
+    fn only_lock_errors_count_as_blocking_writes() {
         for (error, held) in [(None, false), (Some(1290), false), (Some(1146), false), (Some(1142), false)]
             .into_iter()
             .chain(HELD_OFF.map(|code| (Some(code), true)))
@@ -94,14 +100,14 @@ mod tests {
     }
 
     #[test]
-    fn transactions_that_are_read_only_by_default_are_told() {
+    fn global_tx_read_only_is_reported() {
         let mut answer = Answer { sets: vec![set("facts", "1"), set(MARK, "1")], error: None };
         assert!(take(&mut answer).is_some_and(|why| why.contains("SET GLOBAL tx_read_only=OFF")));
     }
 
-    /// A statement before it failed: that error is somebody else's.
+    /// The error belongs to an earlier statement of the batch.
     #[test]
-    fn an_error_before_the_question_stays_where_it_is() {
+    fn error_before_the_check_is_kept() {
         let mut answer = answer(1, false, Some(1205));
         assert_eq!(take(&mut answer), None);
         assert!(answer.sets.len() == 1 && answer.error.is_some());

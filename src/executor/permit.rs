@@ -1,4 +1,4 @@
-//! What allows a step (P1): a committed decision, as this node knows it, for a short time.
+//! The permit that a step needs (P1): short-lived proof that a committed decision allows it.
 
 use std::time::Duration;
 
@@ -6,26 +6,27 @@ use tokio::time::Instant;
 
 use crate::mistake::{Mistake, planted};
 
-/// The committed decision a step rests on.
+/// A reference to the committed decision that allows a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permit {
-    /// Recovery, operation or standing order.
+    /// The label of the recovery, operation or task that the step belongs to.
     pub recovery: String,
     /// Log index of the entry that allows the step.
     pub log_index: u64,
-    /// Term of that entry.
+    /// The term of that entry.
     pub term: u64,
-    /// When leadership, or what the log says, was last confirmed; nothing that came later rests on it. A process that slept
-    /// since knows nothing of what others decided meanwhile: the permit is void. And a session that was opened since is not
-    /// covered: another leader, elected meanwhile, may have seen this node's sessions gone from a server, and none is to
-    /// appear there after that.
+    /// When leadership, or the log's content, was last confirmed.
+    ///
+    /// The permit is invalid if the process has stalled since then, because other nodes may have made
+    /// decisions meanwhile. It also does not cover a session opened later: a new leader may have verified
+    /// that this node has no session on the server, and none may appear after that.
     pub confirmed: Instant,
-    /// Until when, on this node's monotonic clock; no statement is sent later.
+    /// The time on this node's monotonic clock after which no statement is sent.
     pub expires: Instant,
 }
 
 impl Permit {
-    /// What was confirmed at `confirmed` allows steps for `within` from now on.
+    /// Creates a permit that expires `within` from now.
     pub fn new(
         recovery: impl Into<String>,
         log_index: u64,
@@ -36,7 +37,7 @@ impl Permit {
         Self { recovery: recovery.into(), log_index, term, confirmed, expires: Instant::now() + within }
     }
 
-    /// Whether a statement may still be sent, by its time.
+    /// Returns whether the permit has not expired at `now`.
     pub fn holds(&self, now: Instant) -> bool {
         now < self.expires || planted(Mistake::PermitNotChecked)
     }

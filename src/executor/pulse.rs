@@ -1,7 +1,8 @@
-//! Whether this process has run without a pause: a permit from before one allows nothing after it.
+//! Detects stalls of this process, such as SIGSTOP or a suspended machine. A stall invalidates all earlier
+//! permits.
 //!
-//! Somebody beats (the host's own loop). A process that was stopped and goes on may come to its next statement before that
-//! loop does; so the time since the last beat is looked at before every statement, too.
+//! The node's timer loop sends heartbeats. After a stall, a step may reach its next statement before that
+//! loop runs, so the time since the last heartbeat is also checked before every statement.
 
 use std::{
     sync::{
@@ -17,53 +18,57 @@ use tokio::time::Instant;
 use super::NOT_POISONED;
 use crate::mistake::{Mistake, planted};
 
-/// Without a beat for so long, the process counts as paused: what the host's loop allows itself, and one beat of it.
+/// The process counts as stalled after this long without a heartbeat: the timer loop's tolerance plus one
+/// interval.
 const STALE: Duration = Duration::from_millis(225);
 
-/// The beats of this process.
+/// Tracks this process's heartbeats and its last stall.
 #[derive(Debug, Default)]
 pub struct Pulse {
-    /// CLOCK_BOOTTIME of the last beat, milliseconds: it goes on while the machine is suspended. 0 while nobody beats.
+    /// The time of the last heartbeat by `CLOCK_BOOTTIME`, which keeps running while the machine is
+    /// suspended. 0 before the first one.
     beaten_ms: AtomicU64,
-    /// The end of the last pause that was noticed.
+    /// The end of the last stall that was detected.
     woke: Mutex<Option<Instant>>,
 }
 
 impl Pulse {
-    /// The process runs; `slept`: since the last beat there was a pause.
-    pub fn beat(&self, slept: bool) {
-        self.beat_at(boottime_ms(), slept);
+    /// Records a heartbeat. `stalled` says that the caller detected a stall since the previous one.
+    pub fn beat(&self, stalled: bool) {
+        self.beat_at(boottime_ms(), stalled);
     }
 
-    /// How long ago the last beat was, a suspension of the machine included; `None` while nobody beats.
+    /// Returns the time since the last heartbeat, including any suspension of the machine, or `None` before
+    /// the first one.
     pub fn since_beat(&self) -> Option<Duration> {
-        let beaten_ms = self.beaten_ms.load(Ordering::SeqCst);
-        (beaten_ms != 0).then(|| Duration::from_millis(boottime_ms().saturating_sub(beaten_ms)))
+        let last_ms = self.beaten_ms.load(Ordering::SeqCst);
+        (last_ms != 0).then(|| Duration::from_millis(boottime_ms().saturating_sub(last_ms)))
     }
 
-    /// Whether it ran without a pause from `since` until now. Where nobody beats, nobody knows of any.
+    /// Returns whether the process has run without a stall from `since` until now. Without heartbeats, no
+    /// stall is detected.
     pub fn ran_since(&self, since: Instant) -> bool {
         self.ran_at(boottime_ms(), since)
     }
 
-    fn beat_at(&self, now_ms: u64, slept: bool) {
-        // Whoever looked just before this beat found the same.
-        if slept || self.is_stale(now_ms) {
-            // Before the beat, which hides the pause from `ran_at`.
+    fn beat_at(&self, now_ms: u64, stalled: bool) {
+        // Stay consistent with any check just before this heartbeat, which would have found a stall.
+        if stalled || self.is_stale(now_ms) {
+            // Record the stall first, because the new heartbeat hides it from `ran_at`.
             *self.woke.lock().expect(NOT_POISONED) = Some(Instant::now());
         }
         self.beaten_ms.store(now_ms, Ordering::SeqCst);
     }
 
     fn ran_at(&self, now_ms: u64, since: Instant) -> bool {
-        let ran =
-            !self.is_stale(now_ms) && self.woke.lock().expect(NOT_POISONED).is_none_or(|woke| woke <= since);
+        let ran = !self.is_stale(now_ms)
+            && self.woke.lock().expect(NOT_POISONED).is_none_or(|stall_end| stall_end <= since);
         ran || planted(Mistake::PermitOutlivesPause)
     }
 
     fn is_stale(&self, now_ms: u64) -> bool {
-        let beaten_ms = self.beaten_ms.load(Ordering::SeqCst);
-        beaten_ms != 0 && now_ms.saturating_sub(beaten_ms) > STALE.as_millis() as u64
+        let last_ms = self.beaten_ms.load(Ordering::SeqCst);
+        last_ms != 0 && now_ms.saturating_sub(last_ms) > STALE.as_millis() as u64
     }
 }
 
@@ -77,17 +82,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_seen_before_and_after_the_beat_that_notices_it() {
-        let (pulse, before) = (Pulse::default(), Instant::now());
-        // Nobody beats yet.
-        assert!(pulse.ran_at(5_000, before));
-        pulse.beat_at(1_000, false);
-        assert!(pulse.ran_at(1_225, before));
-        // Stopped since: whoever goes on first after the thaw finds no beat.
-        assert!(!pulse.ran_at(1_226, before));
-        pulse.beat_at(4_000, true);
-        assert!(!pulse.ran_at(4_001, before));
-        // What was confirmed after the thaw counts.
-        assert!(pulse.ran_at(4_001, Instant::now()));
+    fn stall_is_detected_before_and_after_the_next_heartbeat() {
+        let (detector, before) = (Pulse::default(), Instant::now());
+        // There has been no heartbeat yet.
+        assert!(detector.ran_at(5_000, before));
+        detector.beat_at(1_000, false);
+        assert!(detector.ran_at(1_225, before));
+        // After a stall, whichever task runs first finds the heartbeat overdue.
+        assert!(!detector.ran_at(1_226, before));
+        detector.beat_at(4_000, true);
+        assert!(!detector.ran_at(4_001, before));
+        // A permit that was confirmed after the stall is valid.
+        assert!(detector.ran_at(4_001, Instant::now()));
     }
 }

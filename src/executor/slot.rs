@@ -1,4 +1,4 @@
-//! The one session this node's executor holds to a server, opened ahead of need and lent to one step at a time.
+//! Caches the executor's one session to a server. It is opened in advance and lent to one step at a time.
 
 use std::{
     collections::BTreeSet,
@@ -27,56 +27,58 @@ use crate::{
     },
 };
 
-/// Idle sessions are pinged this often, so that a dead one is found before it is needed.
+/// Idle sessions are pinged at this interval, so that a dead one is found before it is needed.
 const PING_EVERY: Duration = Duration::from_secs(10);
-/// Bound of a ping, and of the first statements on a new session.
+/// Timeout of a ping, and of the first statements on a new session.
 const PING_WITHIN: Duration = Duration::from_secs(1);
-/// Pause while there is no session, or one without the mark; doubles up to the second with each login that fails: a
-/// frozen host accepts connections that nobody there will ever use.
+/// Retry interval while there is no session, or it lacks the session lock. It doubles with each failed login
+/// up to the maximum, because a frozen host still accepts connections and they pile up.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 const LOOK_AGAIN_AFTER_MAX: Duration = Duration::from_secs(8);
 
-/// A session that is open.
+/// An open session and what was learned on it.
 pub(super) struct Opened {
     pub(super) session: Session,
-    /// Since when it is open and holds the mark; while another holds that, since when it is open.
+    /// When the session acquired the session lock or, while another session holds that, when it was opened.
     since: Instant,
-    /// Connection id of an earlier session of this node that still holds the mark (0: it ended just then).
+    /// The connection id of this node's earlier session that still holds the session lock. 0 if it has just
+    /// ended.
     predecessor: Option<u64>,
-    /// The term in which other nodes' sessions were seen gone from the server. No earlier leader can confirm anything in it, so
-    /// whatever they open since carries nothing of before.
+    /// The term in which the other nodes' sessions were confirmed gone from the server. No earlier leader can
+    /// confirm a permit in that term, so their later sessions carry no old statements.
     pub(super) alone_in: Option<u64>,
-    /// What the last reading over it said was executed: no less as long as the session lives.
+    /// The executed set of the last reading. It cannot shrink while the session is open.
     pub(super) executed: Option<GtidSet>,
-    /// What the account was granted when it was opened, or as soon as that was known: a server gives a session no more.
+    /// The account's grants when the session was opened, or when they first became known. Later grants apply
+    /// only to new sessions.
     grants: Option<Grants>,
 }
 
 pub(super) struct Inner {
     pub(super) opened: Option<Opened>,
-    /// Logins in a row that failed in the background.
+    /// The number of consecutive failed background logins.
     failed: u32,
     pub(super) reader: FactsReader,
-    /// The server's administrative port, once it was found.
+    /// The server's administrative port, once it has been found.
     admin: Option<Address>,
 }
 
 pub(super) struct Slot {
     address: Address,
     inner: Mutex<Inner>,
-    /// To cut the session while a step holds `inner`.
+    /// A handle for dropping the connection while a step has locked `inner`.
     line: SyncMutex<Option<LineEnd>>,
     keeper: SyncMutex<Option<AbortHandle>>,
 }
 
-/// The slot of one server, lent to one step.
+/// Exclusive use of a server's session by one step.
 pub(super) struct Lent<'a> {
     pub(super) inner: MutexGuard<'a, Inner>,
 }
 
 impl std::fmt::Debug for Slot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Slot({})", self.address)
+        write!(f, "SessionCache({})", self.address)
     }
 }
 
@@ -91,19 +93,19 @@ impl Slot {
         &self.address
     }
 
-    /// Starts the task that keeps a session open, unless it runs.
+    /// Starts the task that keeps a session open, unless it is already running.
     pub(super) fn keep(self: &Arc<Self>, options: Arc<ExecutorOptions>) {
-        let mut keeper = self.keeper.lock().expect(NOT_POISONED);
-        if keeper.as_ref().is_none_or(AbortHandle::is_finished) {
-            let slot = Arc::downgrade(self);
-            *keeper = Some(
+        let mut task = self.keeper.lock().expect(NOT_POISONED);
+        if task.as_ref().is_none_or(AbortHandle::is_finished) {
+            let cache = Arc::downgrade(self);
+            *task = Some(
                 tokio::spawn(async move {
-                    while let Some(slot) = slot.upgrade() {
-                        let (ended, pause) = slot.look_after(&options).await;
-                        drop(slot);
+                    while let Some(cache) = cache.upgrade() {
+                        let (ended, interval) = cache.look_after(&options).await;
+                        drop(cache);
                         tokio::select! {
                             _ = ended => {}
-                            () = tokio::time::sleep(pause) => {}
+                            () = tokio::time::sleep(interval) => {}
                         }
                     }
                 })
@@ -112,39 +114,40 @@ impl Slot {
         }
     }
 
-    /// Ends the session and the task that keeps it.
+    /// Drops the session and stops the keepalive task.
     pub(super) fn end(&self) {
-        if let Some(keeper) = self.keeper.lock().expect(NOT_POISONED).take() {
-            keeper.abort();
+        if let Some(task) = self.keeper.lock().expect(NOT_POISONED).take() {
+            task.abort();
         }
         self.cut();
     }
 
-    /// Whether a step, or the keeper, is using the session now.
+    /// Returns whether a step or the keepalive task is using the session.
     pub(super) fn is_lent(&self) -> bool {
         self.inner.try_lock().is_err()
     }
 
-    /// Cuts the session, whoever uses it.
+    /// Drops the connection, even if it is in use.
     pub(super) fn cut(&self) {
         if let Some(line) = self.line.lock().expect(NOT_POISONED).take() {
             line.cut();
         }
     }
 
-    /// Logs in anew, unless a step is running, where the account has been granted something else since: a server gives a session
-    /// no more than it had.
+    /// Reconnects if the account's grants have changed, because they apply only to new sessions. Does nothing
+    /// while a step is running.
     pub(super) fn renew(&self, grants: &Grants) {
         if let Ok(mut inner) = self.inner.try_lock()
             && inner.opened.as_mut().is_some_and(|opened| opened.lacks(grants))
         {
             inner.opened = None;
-            // Wakes who keeps it.
+            // This wakes the keepalive task.
             self.cut();
         }
     }
 
-    /// Opens or pings; returns what ends the pause until the next look.
+    /// Pings the session or opens one. Returns a future that completes when the session ends, and the
+    /// interval until the next check.
     async fn look_after(
         &self,
         options: &ExecutorOptions,
@@ -169,29 +172,30 @@ impl Slot {
                 Ok(()) => inner.failed = 0,
                 Err(error) => {
                     inner.failed = inner.failed.saturating_add(1);
-                    tracing::debug!(server = %self.address, %error, "no executor session");
+                    tracing::debug!(server = %self.address, %error, "cannot open an executor session");
                 }
             }
         }
         let ended = inner.opened.as_ref().map(|opened| opened.session.ended());
-        let marked = inner.opened.as_ref().is_some_and(|opened| opened.predecessor.is_none());
-        let again = (LOOK_AGAIN_AFTER * 2u32.pow(inner.failed.min(8))).min(LOOK_AGAIN_AFTER_MAX);
-        let pause = if marked { PING_EVERY } else { again };
+        let holds_lock = inner.opened.as_ref().is_some_and(|opened| opened.predecessor.is_none());
+        let backoff = (LOOK_AGAIN_AFTER * 2u32.pow(inner.failed.min(8))).min(LOOK_AGAIN_AFTER_MAX);
+        let interval = if holds_lock { PING_EVERY } else { backoff };
         let ended = async move {
             match ended {
                 Some(ended) => drop(ended.await),
                 None => std::future::pending().await,
             }
         };
-        (ended, pause)
+        (ended, interval)
     }
 
-    /// `ahead`: nobody waits for it, so there is time to look for a better way in.
+    /// Opens a session. With `in_background` no step is waiting, so there is time to look for the
+    /// administrative port.
     async fn open(
         &self,
         inner: &mut Inner,
         options: &ExecutorOptions,
-        ahead: bool,
+        in_background: bool,
     ) -> Result<(), SessionError> {
         let session_options = SessionOptions {
             dial_again: DIAL_AGAIN_SOON,
@@ -206,16 +210,16 @@ impl Slot {
             },
             Err(error) => return Err(error),
         };
-        if ahead
-            && let Some((at, better)) =
+        if in_background
+            && let Some((admin_address, admin_session)) =
                 admin::find(&mut session, &self.address, account, &session_options).await
         {
-            inner.admin = Some(at);
-            std::mem::replace(&mut session, better).close().await;
+            inner.admin = Some(admin_address);
+            std::mem::replace(&mut session, admin_session).close().await;
         }
         *self.line.lock().expect(NOT_POISONED) = Some(session.line());
         let predecessor = match session.version().is_binlog_server() {
-            // It has no locks, so no mark.
+            // A binlog server has no user-level locks.
             true => None,
             false => mark::holder(&session.run(&options.marks().take(options.node), PING_WITHIN).await?),
         };
@@ -229,7 +233,8 @@ impl Slot {
         Ok(())
     }
 
-    /// Sees to it that there is a session with this node's mark by `until`; since when, or a sentence.
+    /// Makes sure by `until` that a session is open and holds this node's session lock. Returns since when it
+    /// has.
     pub(super) async fn ready(
         &self,
         options: &ExecutorOptions,
@@ -240,7 +245,7 @@ impl Slot {
         if !inner.is_open() {
             self.open_by(&mut inner, options, until).await?;
         }
-        let opened = inner.opened.as_mut().ok_or("the session is gone")?;
+        let opened = inner.opened.as_mut().ok_or("the session was closed")?;
         opened.end_predecessor(options, identity, until).await?;
         Ok(opened.since)
     }
@@ -259,41 +264,45 @@ impl Slot {
         inner.opened = None;
         match timeout_at(until, self.open(inner, options, false)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(format!("no session to {}: {error}", self.address)),
-            Err(_) => Err(format!("no session to {} in time", self.address)),
+            Ok(Err(error)) => Err(format!("cannot connect to {}: {error}", self.address)),
+            Err(_) => Err(format!("timed out connecting to {}", self.address)),
         }
     }
 
-    /// Lends the session to a step, if its permit covers it. None is opened here: no confirmation of the past would cover it.
-    /// It is opened first ([`Slot::ready`]), and confirmed then.
+    /// Lends the session to a step if its permit covers it. This never opens a session, because no existing
+    /// permit would cover a new one. Callers open it first ([`Slot::ready`]) and confirm the permit
+    /// afterwards.
     pub(super) async fn lend(
         &self,
         permit: &Permit,
-        pulse: &Pulse,
+        stall_detector: &Pulse,
         until: Instant,
     ) -> Result<Lent<'_>, StepEnd> {
         let refused = |why: String| StepEnd::Refused { why };
         let inner = self.wait(until).await.map_err(refused)?;
-        if let Some(void) = void(permit, pulse) {
-            return Err(refused(void.to_owned()));
+        if let Some(reason) = void(permit, stall_detector) {
+            return Err(refused(reason.to_owned()));
         }
         match inner.opened.as_ref().filter(|opened| opened.session.is_open()) {
             Some(opened) if opened.since <= permit.confirmed => Ok(Lent { inner }),
             Some(_) if planted(Mistake::YoungerSessionLent) => Ok(Lent { inner }),
-            Some(_) => Err(refused(format!("the session to {} is younger than its permit", self.address))),
-            None => Err(refused(format!("there is no session to {}", self.address))),
+            Some(_) => Err(refused(format!(
+                "the session to {} was opened after the permit was confirmed",
+                self.address
+            ))),
+            None => Err(refused(format!("there is no open session to {}", self.address))),
         }
     }
 }
 
 impl Opened {
-    /// Whether the account has been granted something else since it was opened.
-    fn lacks(&mut self, now: &Grants) -> bool {
-        self.grants.get_or_insert_with(|| now.clone()) != now
+    /// Returns whether the account's grants have changed since the session was opened.
+    fn lacks(&mut self, current: &Grants) -> bool {
+        self.grants.get_or_insert_with(|| current.clone()) != current
     }
 
-    /// Who holds the mark. Whoever looks for this node's sessions finds the one that holds it: another leader may have seen
-    /// them gone before this one took it.
+    /// Records which connection holds the session lock. Acquiring the lock resets `since`: other nodes find
+    /// this node's session only by that lock, so a new leader may have seen none until now.
     fn hear_of(&mut self, holder: Option<u64>) {
         if self.predecessor.is_some() && holder.is_none() {
             self.since = Instant::now();
@@ -301,9 +310,12 @@ impl Opened {
         self.predecessor = holder;
     }
 
-    /// An earlier session of this node still holds the mark: it may have a statement in flight. It is killed and seen gone,
-    /// and the mark taken, before this one is used. No permit is needed to end what is this node's own; but where another server
-    /// answers at this address, the mark may be that of the session to its own.
+    /// Kills this node's earlier session if it still holds the session lock, waits until it is gone and takes
+    /// the lock. That session may still be running a statement.
+    ///
+    /// Killing this node's own session needs no permit. The server's identity is checked first: if a
+    /// different server responds at this address, the lock may belong to this node's valid session to that
+    /// server.
     async fn end_predecessor(
         &mut self,
         options: &ExecutorOptions,
@@ -312,16 +324,17 @@ impl Opened {
     ) -> Result<(), String> {
         let left = || until.saturating_duration_since(Instant::now());
         if self.predecessor.is_some() {
-            // A session does not change its server.
+            // A session stays connected to the same server, so one check is enough.
             let guard = format!("SELECT ~0 + IF({},0,1)", identity_condition(identity));
-            let is_it = self.session.run(&guard, left()).await;
-            is_it.map_err(|error| format!("it is not {identity}, or does not say so: {error}"))?;
+            let checked = self.session.run(&guard, left()).await;
+            checked
+                .map_err(|error| format!("the server could not be confirmed to be {identity}: {error}"))?;
         }
         let mut killed = BTreeSet::new();
         while let Some(holder) = self.predecessor {
             if left() <= LOOK_AFTER {
                 return Err(format!(
-                    "an earlier executor session of this node, connection {holder}, is still there"
+                    "an earlier executor session of this node (connection {holder}) is still open"
                 ));
             }
             match holder != 0 && killed.insert(holder) {
@@ -333,7 +346,7 @@ impl Opened {
             self.hear_of(mark::holder(&sets));
         }
         if !killed.is_empty() {
-            tracing::info!(?killed, "ended earlier executor sessions of this node");
+            tracing::info!(?killed, "killed earlier executor sessions of this node");
         }
         Ok(())
     }
@@ -352,11 +365,13 @@ impl Inner {
     }
 }
 
-/// Why a permit allows nothing any more.
-pub(super) fn void(permit: &Permit, pulse: &Pulse) -> Option<&'static str> {
+/// Returns why a permit is no longer valid, or `None` if it still is.
+pub(super) fn void(permit: &Permit, stall_detector: &Pulse) -> Option<&'static str> {
     match permit.holds(Instant::now()) {
         false => Some("the permit has expired"),
-        true if !pulse.ran_since(permit.confirmed) => Some("this node paused after it was given the permit"),
+        true if !stall_detector.ran_since(permit.confirmed) => {
+            Some("this node paused after the permit was issued")
+        }
         true => None,
     }
 }

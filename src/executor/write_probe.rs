@@ -1,8 +1,9 @@
 //! The probe write that shows whether an idle primary can commit.
 //!
-//! The write may hang for as long as the disk is full or an acknowledgement is missing, and nothing can safely end it then. So it
-//! has a session of its own: in the executor's session it would keep this node from fencing or repairing that very server.
-//! Nobody waits for the result either. A write that hangs is found by every node's probes, like a client's.
+//! The write may hang for as long as the disk is full or an acknowledgement is missing, and nothing can
+//! safely end it then. So it has its own session: in the executor's session it would keep this node from
+//! fencing or repairing that server. No caller depends on the result. Every node's probes detect a hung probe
+//! write in the same way as a client's.
 
 use std::{
     collections::BTreeMap,
@@ -25,8 +26,8 @@ use crate::{
 /// The user-level lock that a session holds while its probe write runs. At most one can hang on a server, whichever node sent it.
 pub(super) const LOCK: &str = "quorate/write_probe";
 
-/// How long after the server's previous answer the write may begin, seconds by the server's clock. A frozen server executes what
-/// it was sent when it thaws, and may have been replaced by then.
+/// How long after the server's previous response the write may start, by the server's clock. A frozen server
+/// runs what it was sent when it resumes, and may have been replaced by then.
 const DEADLINE_S: f64 = 0.5;
 /// A session that was not used for this long is closed.
 const IDLE_FOR: Duration = Duration::from_secs(20);
@@ -54,7 +55,7 @@ pub(super) struct WriteProbes {
     idle: Arc<Mutex<Sessions>>,
 }
 
-/// One probe write under way.
+/// One running probe write.
 pub(super) struct WriteProbe<'a> {
     pub(super) options: &'a ExecutorOptions,
     pub(super) target: &'a Target,
@@ -72,7 +73,9 @@ impl WriteProbes {
             Some(session) => session,
             None => match probe.connect().await {
                 Ok(session) => session,
-                Err(error) => return StepEnd::Refused { why: format!("no session to {address}: {error}") },
+                Err(error) => {
+                    return StepEnd::Refused { why: format!("cannot connect to {address}: {error}") };
+                }
             },
         };
         let end = probe.write(&mut session).await.unwrap_or_else(|error| match error.code() {
@@ -123,8 +126,8 @@ impl WriteProbe<'_> {
         let now_s: Option<f64> = clock.first().and_then(|set| set.first()?.number("now_s"));
         let now_s =
             now_s.ok_or_else(|| SessionError::Protocol("the server did not report its time".to_owned()))?;
-        // An administrator's account writes through `read_only`. The condition is part of the write itself, which holds off
-        // `SET GLOBAL read_only` until it has committed.
+        // An administrative account can write despite `read_only`. The condition is part of the write itself,
+        // which blocks `SET GLOBAL read_only` until it has committed.
         let allowed = format!(
             "CAST(@@global.read_only AS CHAR) IN ('0','OFF') AND UNIX_TIMESTAMP(NOW(6))<{:.6}",
             now_s + DEADLINE_S
