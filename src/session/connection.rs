@@ -129,7 +129,7 @@ impl Session {
         let conn = match login {
             Ok(Ok(Ok(conn))) => conn,
             Ok(Ok(Err(error))) => return Err(failed_login(error.into(), &transport.end, &account.tls)),
-            Ok(Err(nonsense)) => return Err(nonsense),
+            Ok(Err(driver_panic)) => return Err(driver_panic),
             Err(_) => return Err(SessionError::Silent { awaited: "login", after: options.login_within }),
         };
         close_guard.0 = None;
@@ -201,7 +201,7 @@ impl Session {
         let response = timeout_at(Instant::now() + timeout, unpanicked(collect(&mut conn, &batch))).await;
         let (mut sets, error) = match response {
             Err(_) => return Err(SessionError::Silent { awaited: "answer", after: timeout }),
-            Ok(Err(nonsense)) => return Err(nonsense),
+            Ok(Err(driver_panic)) => return Err(driver_panic),
             Ok(Ok((sets, Some(error)))) if !error.keeps_session() => {
                 // Earlier result sets are discarded with the session, because callers must not act on a
                 // partial response.
