@@ -1,5 +1,5 @@
-//! What orchestrator leaves behind: its configuration, judged key by key, and its state, from its API or its database. It is only
-//! read here; `cli` has the group take it over.
+//! Reads an orchestrator installation for migration: its configuration, key by key, and its state, from its
+//! API or its database. This module only reads; `cli` applies the result to the group.
 
 mod api;
 pub mod config;
@@ -12,18 +12,18 @@ use std::{collections::BTreeMap, path::Path};
 
 pub use self::keys::Fate;
 
-/// Where its state is read.
+/// Where orchestrator's state is read from.
 #[derive(Debug, Clone)]
 pub enum Source<'a> {
-    /// From its HTTP API.
+    /// The URL of its HTTP API.
     Api(&'a str),
-    /// From the SQLite file of one of its nodes.
+    /// The SQLite file of one of its nodes.
     Sqlite(&'a Path),
-    /// From its MySQL schema: `USER:PASSWORD@HOST:PORT/SCHEMA`.
+    /// Its MySQL backend: `USER:PASSWORD@HOST:PORT/SCHEMA`.
     MySql(&'a str),
 }
 
-/// What it knew; servers are HOST:PORT.
+/// orchestrator's state. Servers are identified by `HOST:PORT`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct State {
     /// Clusters by the name that orchestrator gave them.
@@ -36,39 +36,36 @@ pub struct State {
     pub rules: BTreeMap<String, String>,
     /// Servers in downtime.
     pub downtimes: Vec<Downtime>,
-    /// Tags of servers: who, name, value.
+    /// Server tags as (server, name, value).
     pub tags: Vec<(String, String, String)>,
     /// Servers by pool.
     pub pools: BTreeMap<String, Vec<String>>,
-    /// What could not be read and is therefore left out.
+    /// Messages about data that could not be read and was skipped.
     pub warnings: Vec<String>,
 }
 
-/// One cluster.
+/// A cluster as orchestrator knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// Given by people or found by a query; empty where there is none.
+    /// The alias, set by an operator or by a query. Empty if there is none.
     pub alias: String,
-    /// Address that applications use, where one was set.
+    /// The domain name that applications use. Empty if none was set.
     pub domain: String,
-    /// Its servers, the best known first.
     pub servers: Vec<String>,
 }
 
-/// A downtime that has not ended.
+/// An active downtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Downtime {
-    /// Who.
     pub server: String,
-    /// By whom.
+    /// The user who began the downtime.
     pub owner: String,
-    /// Why.
     pub reason: String,
-    /// Unix seconds of its end.
+    /// The end of the downtime, in Unix seconds.
     pub until_s: u64,
 }
 
-/// Reads it; an error is one sentence.
+/// Reads orchestrator's state. An error is a message for the user.
 pub async fn read(source: &Source<'_>) -> Result<State, String> {
     match source {
         Source::Api(url) => api::read(url).await,
@@ -77,7 +74,7 @@ pub async fn read(source: &Source<'_>) -> Result<State, String> {
     }
 }
 
-/// `HOST:PORT`, IPv6 in brackets.
+/// Formats an address as `HOST:PORT`, with IPv6 in brackets. Returns `None` if it is invalid.
 fn server(host: &str, port: &str) -> Option<String> {
     let port: u16 = port.parse().ok()?;
     crate::model::address::Address::told(host, port).map(|address| address.to_string())

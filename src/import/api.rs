@@ -1,4 +1,4 @@
-//! orchestrator's state from its HTTP API.
+//! Reads orchestrator's state from its HTTP API.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use hyper::Method;
@@ -10,10 +10,10 @@ use crate::{
     wire::http::{Ask, ask},
 };
 
-/// Bytes of one answer: a fleet of ten thousand servers is some 40 MB.
+/// The largest response. A fleet of ten thousand servers takes about 40 MB.
 const MOST: usize = 256 << 20;
 
-/// Reads it from `http://[USER:PASSWORD@]HOST:PORT[/api]`.
+/// Reads the state from `http://[USER:PASSWORD@]HOST:PORT[/api]`.
 pub async fn read(url: &str) -> Result<State, String> {
     let node = Node::new(url);
     let mut state = State::default();
@@ -55,7 +55,8 @@ pub async fn read(url: &str) -> Result<State, String> {
             Ok(pools) => pools,
             // orchestrator treats reading the pools as a change, so it refuses when it is read-only or the user is.
             Err(why) if why.contains("Unauthorized") => {
-                let warning = "pools are left out: a read-only orchestrator does not show them; --sqlite and --mysql read them";
+                let warning = "pools were skipped because a read-only orchestrator does not list them; use \
+                     --sqlite or --mysql to import them";
                 state.warnings.push(warning.to_owned());
                 break;
             }
@@ -78,10 +79,14 @@ impl Node {
     fn new(url: &str) -> Self {
         let url = url.trim_end_matches('/').trim_end_matches("/api");
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
-        let (login, place) =
-            rest.rsplit_once('@').map_or((None, rest), |(login, place)| (Some(login), place));
-        let coded = |login| ("authorization".to_owned(), format!("Basic {}", BASE64_STANDARD.encode(login)));
-        Self { url: format!("{scheme}://{place}/api"), headers: login.map(coded).into_iter().collect() }
+        let (login, authority) =
+            rest.rsplit_once('@').map_or((None, rest), |(login, authority)| (Some(login), authority));
+        let basic_auth =
+            |login| ("authorization".to_owned(), format!("Basic {}", BASE64_STANDARD.encode(login)));
+        Self {
+            url: format!("{scheme}://{authority}/api"),
+            headers: login.map(basic_auth).into_iter().collect(),
+        }
     }
 
     async fn get(&self, path: &str) -> Result<Value, String> {
@@ -89,23 +94,25 @@ impl Node {
         let answer =
             ask(Ask { method: Method::GET, url, headers, body: Vec::new(), ca: None, most: MOST }).await?;
         let body = answer.taken().map_err(|error| format!("/api/{path}: {error}"))?;
-        serde_json::from_slice(&body).map_err(|error| format!("/api/{path} is no JSON: {error}"))
+        serde_json::from_slice(&body)
+            .map_err(|error| format!("the response of /api/{path} is not JSON: {error}"))
     }
 
     async fn list(&self, path: &str) -> Result<Vec<Value>, String> {
         match self.get(path).await? {
             Value::Array(all) => Ok(all),
-            // Go writes an empty list so.
+            // Go encodes an empty list as null.
             Value::Null => Ok(Vec::new()),
-            other => {
-                Err(format!("/api/{path} is no list: {}", other["Message"].as_str().unwrap_or_default()))
-            }
+            other => Err(format!(
+                "the response of /api/{path} is not a list: {}",
+                other["Message"].as_str().unwrap_or_default()
+            )),
         }
     }
 }
 
-fn text(of: &Value, name: &str) -> String {
-    of[name].as_str().unwrap_or_default().trim().to_owned()
+fn text(object: &Value, name: &str) -> String {
+    object[name].as_str().unwrap_or_default().trim().to_owned()
 }
 
 fn path(key: &Value) -> String {
@@ -145,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_may_hold_a_login_which_is_no_part_of_it() {
+    fn credentials_in_the_url_become_a_header() {
         for url in ["http://anna:pa@ss@q1:3000/api/", "http://anna:pa@ss@q1:3000"] {
             let node = Node::new(url);
             assert_eq!(node.url, "http://q1:3000/api");

@@ -1,5 +1,5 @@
-//! orchestrator's configuration, key by key: what becomes policy at once, what belongs into each node's file, and what is said of the
-//! rest.
+//! Translates orchestrator's configuration into policy keys and settings for the nodes' configuration files,
+//! and reports what happens to each key.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -16,33 +16,33 @@ use crate::model::{
     query, shell,
 };
 
-/// One key.
+/// The report's entry for one configuration key.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Line {
-    /// As it is written in the file.
+    /// The key as it is spelled in the file.
     pub key: String,
-    /// What becomes of it.
+    /// How the key is migrated.
     pub fate: Fate,
-    /// How, or why not.
+    /// An explanation for the user.
     pub note: String,
 }
 
-/// What is in a file.
+/// The translation of one configuration file.
 #[derive(Debug, Default)]
 pub struct Config {
-    /// Every key, in order.
+    /// The report: one entry per key.
     pub lines: Vec<Line>,
-    /// Keys of the policy with their values as JSON.
+    /// Policy keys with their JSON values.
     pub policy: BTreeMap<&'static str, Value>,
-    /// Programs for each node's file, by name.
+    /// The key `commands` of each node's configuration file.
     pub commands: BTreeMap<String, Vec<String>>,
-    /// Who is told of what then, for the policy.
+    /// The policy key `sinks`.
     pub sinks: Map<String, Value>,
     /// The policy key `pre_hooks`.
     pub pre_hooks: Vec<Value>,
     /// The first pre-failover command, for callers that set `ask_first` instead of `pre_hooks`.
     pub asked_first: Option<String>,
-    /// Servers to begin with.
+    /// The servers from which discovery starts.
     pub seeds: Vec<String>,
     /// The filters for clusters that orchestrator failed over. `None` means that the key is missing, which selects no cluster.
     pub recovers: Option<Vec<String>>,
@@ -50,7 +50,7 @@ pub struct Config {
     never_promoted: Vec<Filter>,
     aliases: Vec<(Filter, String)>,
     scripts: hooks::Scripts,
-    /// For the datacenter, and for the region.
+    /// The queries for the datacenter and for the region.
     site_queries: [Option<String>; 2],
 }
 
@@ -64,7 +64,7 @@ const CLUSTER_FILTERS: [(&str, &str, &str); 2] = [
     ),
 ];
 
-/// Switches that are always on here, with what that means.
+/// Options that are always on in Quorate, each with a description of that behavior.
 const ALWAYS_ON: [(&str, &str); 3] = [
     (
         "ApplyMySQLPromotionAfterMasterFailover",
@@ -74,7 +74,7 @@ const ALWAYS_ON: [(&str, &str); 3] = [
     ("VerifyReplicationFilters", "replication filters are always checked"),
 ];
 
-/// The keys of a file.
+/// The keys of a configuration file.
 struct Keys(Map<String, Value>);
 
 impl Keys {
@@ -82,11 +82,11 @@ impl Keys {
         let text = decoded(bytes)?;
         match serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())? {
             Value::Object(keys) => Ok(Self(keys)),
-            _ => Err("is no JSON object of keys".to_owned()),
+            _ => Err("the file is not a JSON object".to_owned()),
         }
     }
 
-    /// Returns the value of a key that is set, in any case of its letters.
+    /// Returns the value of a key that is set. The key's case is ignored.
     fn get(&self, name: &str) -> Option<&Value> {
         self.0
             .iter()
@@ -99,7 +99,7 @@ impl Keys {
     }
 
     fn default_port(&self) -> Result<Option<u16>, String> {
-        let port = |value| u16::try_from(number(value)?).map_err(|_| format!("{value} is no port"));
+        let port = |value| u16::try_from(number(value)?).map_err(|_| format!("{value} is not a valid port"));
         self.get("DefaultInstancePort")
             .map(port)
             .transpose()
@@ -113,7 +113,7 @@ fn from_file<T>(file: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> 
 }
 
 impl Config {
-    /// Reads a file; an error is one sentence.
+    /// Reads and translates a configuration file. An error is a message for the user.
     pub fn read(file: &Path) -> Result<Self, String> {
         from_file(file, Self::of)
     }
@@ -138,7 +138,8 @@ impl Config {
             config.lines.push(Line { key: key.clone(), fate, note });
         }
         let sites = match &config.site_queries {
-            // A region is one of datacenters: where none are named, each is its only one.
+            // Quorate assigns regions to datacenters. Without a datacenter query, each region counts as one
+            // datacenter.
             [datacenter, Some(region)] => {
                 Some(format!("SELECT ({}), ({region})", datacenter.as_ref().unwrap_or(region)))
             }
@@ -152,7 +153,7 @@ impl Config {
         Ok(Self { commands, pre_hooks, sinks, asked_first, ..config })
     }
 
-    /// The alias that a cluster of this name is given.
+    /// Returns the alias that `ClusterNameToAlias` gives to the cluster with this name.
     pub fn alias(&self, cluster: &str) -> Option<&str> {
         let primary: Address = cluster.parse().ok()?;
         self.aliases
@@ -161,14 +162,14 @@ impl Config {
             .map(|(_, alias)| alias.as_str())
     }
 
-    /// Whether a server is never promoted.
+    /// Returns whether the configuration excludes a server from promotion.
     pub fn is_never_promoted(&self, server: &str) -> bool {
         server
             .parse()
             .is_ok_and(|server| self.never_promoted.iter().any(|filter| filter.matches_server(&server)))
     }
 
-    /// Whether it replaced a dead primary of this cluster by itself.
+    /// Returns whether orchestrator failed this cluster over automatically.
     pub fn recovered(&self, name: &str, alias: &str) -> bool {
         let (primary, alias) = (name.parse().ok(), Some(alias).filter(|alias| !alias.is_empty()));
         self.recovers
@@ -233,7 +234,8 @@ impl Config {
             {
                 Ok((
                     Fate::Differently,
-                    "a candidate always applies what it received first: policy drain_policy".into(),
+                    "a candidate always applies its relay log before promotion; see policy drain_policy"
+                        .into(),
                 ))
             }
             () if is("FailMasterPromotionOnLagMinutes") => match number(value)? {
@@ -279,20 +281,22 @@ impl Config {
                     .map(address)
                     .collect::<Result<_, _>>()
                     .map_err(|error| error.to_string())?;
-                taken("servers to begin with".into())
+                taken("discovery starts from these servers".into())
             }
             () if is("ProcessesShellCommand") => match shell::is_shell(keys.shell()) {
-                true => taken("the shell in `commands`".into()),
+                true => taken("used as the shell in `commands`".into()),
                 false => Ok((Fate::NotSupported, "hooks need a shell with POSIX quoting".into())),
             },
             () if is("DefaultInstancePort") => match number(value)? {
-                3_306 => Ok((Fate::Needless, "3306 here, too".into())),
-                port => {
-                    Ok((Fate::Differently, format!("write HOST:{port}: a server without a port is at 3306")))
-                }
+                3_306 => Ok((Fate::Needless, "Quorate's default port is also 3306".into())),
+                port => Ok((
+                    Fate::Differently,
+                    format!("write HOST:{port}; a server without a port means port 3306"),
+                )),
             },
             () if is("ConsulAddress") || is("KVClusterMasterPrefix") => {
-                let note = "a store in each node's file: stores = { kv = { consul = [\"http://HOST:8500\"] } } (docs/publishing.md)";
+                let note = "define a store in each node's configuration file: stores = { kv = { consul = \
+                     [\"http://HOST:8500\"] } } (docs/publishing.md)";
                 Ok((Fate::Differently, note.into()))
             }
             () => {
@@ -308,7 +312,8 @@ impl Config {
         if_empty: &str,
         value: &Value,
     ) -> Result<(Fate, String), String> {
-        // An alias may lose characters on the way here, and a filter for it must lose the same ones.
+        // Importing an alias replaces its invalid characters, so a filter for that alias needs the same
+        // replacement.
         let adapted = |text: String| match text.strip_prefix("alias=") {
             Some(alias) => format!("alias={}", filters::to_alias(alias)),
             None => text,
@@ -331,7 +336,7 @@ impl Config {
     fn hook_list(&mut self, list: &'static str, mut scripts: Vec<String>, shell: &str) -> (Fate, String) {
         scripts.retain(|script| !script.trim().is_empty());
         if scripts.is_empty() {
-            return (Fate::Needless, "no program".into());
+            return (Fate::Needless, "the list has no commands".into());
         }
         if !shell::is_shell(shell) {
             return (Fate::NotSupported, format!("values cannot be passed safely to scripts of `{shell}`"));
@@ -342,11 +347,11 @@ impl Config {
     }
 }
 
-/// As editors save it: UTF-8, or UTF-16 with its mark.
+/// Decodes a file as UTF-8, or as UTF-16 if it has a byte order mark.
 fn decoded(bytes: &[u8]) -> Result<String, String> {
     let wide = |swap: fn([u8; 2]) -> u16| {
         let words: Vec<u16> = bytes[2..].chunks_exact(2).map(|pair| swap([pair[0], pair[1]])).collect();
-        String::from_utf16(&words).map_err(|_| "is no text in UTF-16".to_owned())
+        String::from_utf16(&words).map_err(|_| "the file is not valid UTF-16".to_owned())
     };
     match bytes {
         [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
@@ -354,12 +359,12 @@ fn decoded(bytes: &[u8]) -> Result<String, String> {
         _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
             let line =
                 bytes[..error.utf8_error().valid_up_to()].iter().filter(|byte| **byte == b'\n').count() + 1;
-            format!("line {line} is no UTF-8: save the file as that")
+            format!("line {line} is not valid UTF-8; save the file as UTF-8")
         }),
     }
 }
 
-/// What orchestrator takes for a key that is not there.
+/// Returns whether orchestrator treats this value like a missing key.
 fn is_nothing(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -370,21 +375,21 @@ fn is_nothing(value: &Value) -> bool {
     }
 }
 
-/// A query as policy takes it.
+/// Converts a query to the form that the policy accepts.
 fn statement(value: &Value) -> Result<String, String> {
     let sql = value.as_str().unwrap_or_default().trim().trim_end_matches(';');
-    query::check(sql).map(|()| sql.to_owned()).map_err(|why| format!("it {why}"))
+    query::check(sql).map(|()| sql.to_owned()).map_err(|why| format!("the query {why}"))
 }
 
 fn number(value: &Value) -> Result<u64, String> {
     let text = value.as_str().map(str::trim).and_then(|text| text.parse().ok());
-    // 600.0 is what some programs make of 600.
+    // Some tools write 600 as 600.0.
     let whole = value.as_f64().filter(|number| number.fract() == 0.0 && (0.0..1e15).contains(number));
     value
         .as_u64()
         .or(text)
         .or(whole.map(|number| number as u64))
-        .ok_or_else(|| format!("{value} is no whole number"))
+        .ok_or_else(|| format!("{value} is not a whole number"))
 }
 
 fn switch(value: &Value) -> Result<bool, String> {
@@ -401,7 +406,9 @@ fn texts(value: &Value) -> Result<Vec<String>, String> {
         Value::Array(all) => all.as_slice(),
         one => std::slice::from_ref(one),
     };
-    all.iter().map(|one| one.as_str().map(str::to_owned).ok_or_else(|| format!("{one} is no text"))).collect()
+    all.iter()
+        .map(|one| one.as_str().map(str::to_owned).ok_or_else(|| format!("{one} is not a string")))
+        .collect()
 }
 
 fn server_filters(value: &Value) -> Result<Vec<Filter>, String> {
@@ -411,10 +418,15 @@ fn server_filters(value: &Value) -> Result<Vec<Filter>, String> {
 }
 
 fn aliases(value: &Value) -> Result<Vec<(Filter, String)>, String> {
-    let Value::Object(aliases) = value else { return Err("is no object of patterns and aliases".into()) };
+    let Value::Object(aliases) = value else {
+        return Err("expected an object that maps patterns to aliases".into());
+    };
     let mut all: Vec<(Filter, String)> = Vec::new();
     for (pattern, alias) in aliases.iter().filter(|(pattern, _)| !pattern.is_empty()) {
-        all.push((pattern.as_str().into(), filters::to_alias(alias.as_str().ok_or("an alias is no text")?)));
+        all.push((
+            pattern.as_str().into(),
+            filters::to_alias(alias.as_str().ok_or("an alias is not a string")?),
+        ));
     }
     filters::check(all.iter().map(|(filter, _)| filter)).map(|()| all)
 }
@@ -431,7 +443,7 @@ mod tests {
     }"#;
 
     #[test]
-    fn each_key_is_judged() {
+    fn each_key_is_translated_and_reported() {
         let config = Config::of(SAMPLE.as_bytes()).unwrap();
         let fate = |key: &str| config.lines.iter().find(|line| line.key == key).unwrap().fate;
         assert_eq!((fate("Debug"), fate("Colour")), (Fate::Needless, Fate::Unknown));
@@ -455,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn its_queries_become_policy() {
+    fn queries_become_policy_keys() {
         let text = r#"{"DetectRegionQuery": "select 'eu';", "DetectDataCenterQuery": "select dc from m.h",
             "ReplicationLagQuery": "select lag from m.h", "SlaveLagQuery": "call lag()"}"#;
         let config = Config::of(text.as_bytes()).unwrap();
@@ -463,7 +475,7 @@ mod tests {
         assert_eq!(config.policy["lag_by"], json!({"query": "select lag from m.h"}));
         assert_eq!(
             config.lines.iter().find(|line| line.key == "SlaveLagQuery").unwrap().note,
-            "it is not a SELECT"
+            "the query is not a SELECT"
         );
     }
 
@@ -498,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_as_it_was_saved_or_says_what_is_wrong() {
+    fn encodings_are_accepted_and_errors_name_their_cause() {
         let wide: Vec<u8> = SAMPLE.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [
             [b"\xef\xbb\xbf", SAMPLE.as_bytes()].concat(),
@@ -510,11 +522,11 @@ mod tests {
             assert_eq!(Config::of(&bytes).unwrap().policy["block_for_ms"], json!(600_000));
         }
         for (text, part) in [
-            (&b"[1]"[..], "no JSON object"),
+            (&b"[1]"[..], "not a JSON object"),
             (b"{\"a\": 1,}", "line 1"),
-            (b"{\n\"a\": \"\xe4\"}", "line 2 is no UTF-8"),
-            (b"{\"RecoveryPeriodBlockSeconds\": \"soon\"}", "no whole number"),
-            (b"{\"PromotionIgnoreHostnameFilters\": [\"db(\"]}", "no regular expression"),
+            (b"{\n\"a\": \"\xe4\"}", "line 2 is not valid UTF-8"),
+            (b"{\"RecoveryPeriodBlockSeconds\": \"soon\"}", "not a whole number"),
+            (b"{\"PromotionIgnoreHostnameFilters\": [\"db(\"]}", "not a valid regular expression"),
         ] {
             let error = Config::of(text).unwrap_err();
             assert!(error.contains(part), "{error}");

@@ -65,7 +65,7 @@ pub fn command_name(list: &str, number: usize) -> String {
 
 /// Returns the report's note about a list.
 pub fn note(list: &str, scripts: &[String]) -> String {
-    let how = match list {
+    let policy_note = match list {
         "OnFailureDetectionProcesses" => {
             "policy pre_hooks; a failure raises an alert and does not stop a failover"
         }
@@ -76,7 +76,7 @@ pub fn note(list: &str, scripts: &[String]) -> String {
         true => "; in a hook that calls another shell, special characters of values become `_`",
         false => "",
     };
-    format!("`commands` of each node's file, and {how}{sanitized}")
+    format!("uses `commands` in each node's configuration file, and {policy_note}{sanitized}")
 }
 
 /// Translates all lists. `shell` is the value of `ProcessesShellCommand`.
@@ -112,7 +112,8 @@ pub fn translate(scripts: &Scripts, shell: &str) -> Translated {
 /// Returns the command that runs a script. The placeholders stay: the node binds them ([`shell::bind`]).
 fn command_line(shell: &str, script: &str) -> Vec<String> {
     let script = script.trim();
-    // orchestrator takes a trailing `&` for the whole script, where a shell takes it for the last command.
+    // In orchestrator a trailing `&` puts the whole script in the background; in a shell, only the last
+    // command.
     let script = match script.ends_with('&') {
         true => format!("(\n{}\n) </dev/null >/dev/null 2>&1 &", script.trim_end_matches('&')),
         false => script.to_owned(),

@@ -1,43 +1,43 @@
-//! What becomes of each key of orchestrator's configuration that is no matter of a value.
+//! How each of orchestrator's configuration keys is migrated, for the keys whose value does not matter.
 
 use serde::Serialize;
 
-/// What becomes of a key.
+/// How a configuration key is migrated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fate {
-    /// It holds here, too.
+    /// The setting is imported.
     Taken,
-    /// What it was for is reached in another way, which the note tells.
+    /// Quorate achieves the same in another way, which the note describes.
     Differently,
-    /// Nothing has to be said about it here.
+    /// Quorate does not need the setting.
     Needless,
-    /// There is no such thing here.
+    /// Quorate does not have the feature.
     NotSupported,
-    /// orchestrator does not know it either.
+    /// The key is not one of orchestrator's.
     Unknown,
 }
 
 use Fate::{Differently, Needless, NotSupported};
 
-/// Keys, what becomes of them, and why.
+/// Groups of space-separated keys, each with its migration and the note for the report.
 const KEYS: &[(&str, Fate, &str)] = &[
     (
         "Debug EnableSyslog AuditLogFile AuditToSyslog AuditToBackendDB AuditPurgeDays",
         Needless,
-        "the audit trail is replicated (`quorate events`); the log goes to the standard error output",
+        "the audit log is replicated (`quorate events`), and the node logs to standard error",
     ),
     (
         "ListenAddress ListenSocket HTTPAdvertise URLPrefix StatusEndpoint StatusOUVerify",
         Differently,
-        "key `listen.http` of each node's file",
+        "set `listen.http` in each node's configuration file",
     ),
     (
         "WebMessage RemoveTextFromHostnameDisplay PrependMessagesWithOrcIdentity CustomOrcIdentity",
         Needless,
-        "for its own pages",
+        "applies only to orchestrator's web UI",
     ),
-    ("ReadOnly", Differently, "`quorate serve --observe-only`, or rights for viewers only"),
+    ("ReadOnly", Differently, "use `quorate serve --observe-only`, or give users the viewer role only"),
     (
         "BackendDB SQLite3DataFile SkipOrchestratorDatabaseUpdate PanicIfDifferentDatabaseDeploy MySQLOrchestratorHost \
       MySQLOrchestratorPort MySQLOrchestratorDatabase MySQLOrchestratorUser MySQLOrchestratorPassword \
@@ -46,47 +46,50 @@ const KEYS: &[(&str, Fate, &str)] = &[
       MySQLOrchestratorReadTimeoutSeconds MySQLOrchestratorRejectReadOnly MySQLOrchestratorMaxAllowedPacket BufferInstanceWrites \
       InstanceWriteBufferSize InstanceFlushIntervalMilliseconds",
         Needless,
-        "there is no database behind the nodes",
+        "Quorate has no backend database",
     ),
     (
         "RaftEnabled RaftBind RaftAdvertise RaftDataDir DefaultRaftPort RaftNodes ExpectFailureAnalysisConcensus",
         Differently,
-        "`listen.node` and `data_dir` of each node's file; `quorate nodes init` makes the group",
+        "set `listen.node` and `data_dir` in each node's configuration file; `quorate nodes init` \
+         creates the group",
     ),
     (
         "MySQLTopologyUser MySQLTopologyPassword MySQLTopologyCredentialsConfigFile",
         Differently,
-        "section `servers` of each node's file; README.md lists the grants",
+        "use section `servers` of each node's configuration file; README.md lists the grants",
     ),
     (
         "MySQLTopologySSLPrivateKeyFile MySQLTopologySSLCertFile MySQLTopologySSLCAFile MySQLTopologySSLSkipVerify \
       MySQLTopologyUseMutualTLS MySQLTopologyUseMixedTLS TLSCacheTTLFactor",
         Differently,
-        "`servers.tls` and the keys beside it in each node's file",
+        "set `servers.tls` and the related keys in each node's configuration file",
     ),
     (
         "MySQLConnectTimeoutSeconds MySQLDiscoveryReadTimeoutSeconds MySQLTopologyReadTimeoutSeconds MySQLConnectionLifetimeSeconds \
       MySQLTopologyMaxAllowedPacket InstanceBulkOperationsWaitTimeoutSeconds ReasonableInstanceCheckSeconds",
         Needless,
-        "each step has a bound of its own",
+        "each step has its own timeout",
     ),
     (
         "InstancePollSeconds DeadInstancePollSecondsMultiplyFactor DeadInstancePollSecondsMax DeadInstanceDiscoveryMaxConcurrency \
       DeadInstanceDiscoveryLogsEnabled DiscoveryMaxConcurrency DiscoveryQueueCapacity DiscoveryQueueMaxStatisticsSize \
       DiscoveryCollectionRetentionSeconds SnapshotTopologiesIntervalHours UnseenInstanceForgetHours",
         Needless,
-        "primaries are probed four times a second, replicas once; a server stays until `quorate forget`",
+        "primaries are probed four times a second and replicas once a second; a server is kept until \
+         `quorate forget`",
     ),
     (
         "DiscoverByShowSlaveHosts SkipMaxScaleCheck",
         Needless,
-        "replicas are found by what servers and replicas say",
+        "replicas are discovered from what both sources and replicas report",
     ),
     (
         "DiscoveryIgnoreReplicaHostnameFilters DiscoveryIgnoreMasterHostnameFilters DiscoveryIgnoreHostnameFilters \
       DiscoveryIgnoreReplicationUsernameFilters EnableDiscoveryFiltersLogs ProblemIgnoreHostnameFilters",
         Differently,
-        "every replica is adopted, as a failover has to re-point it; `quorate forget --server`, or `quorate downtime`",
+        "every replica is managed, because a failover must re-point it; use `quorate forget \
+         --server` or `quorate downtime`",
     ),
     (
         "DetectPseudoGTIDQuery DetectSemiSyncEnforcedQuery",
@@ -97,14 +100,19 @@ const KEYS: &[(&str, Fate, &str)] = &[
         "DetectClusterDomainQuery DetectPromotionRuleQuery \
       DetectPhysicalEnvironmentQuery DataCenterPattern RegionPattern PhysicalEnvironmentPattern",
         Differently,
-        "not applied to new servers; what it has found is taken over with --api, --sqlite or --mysql",
+        "not applied to new servers; use --api, --sqlite or --mysql to import the values that \
+         orchestrator found",
     ),
-    ("ReplicationCredentialsQuery", Differently, "section `replication` of each node's file"),
+    (
+        "ReplicationCredentialsQuery",
+        Differently,
+        "use section `replication` of each node's configuration file",
+    ),
     (
         "HostnameResolveMethod MySQLHostnameResolveMethod SkipBinlogServerUnresolveCheck ExpiryHostnameResolvesMinutes \
       RejectHostnameResolvePattern",
         Needless,
-        "servers are dialled by the name under which they report, resolved anew each time",
+        "Quorate connects to the name that a server reports, and resolves it for each connection",
     ),
     (
         "SupportFuzzyPoolHostnames InstancePoolExpiryMinutes",
@@ -114,51 +122,56 @@ const KEYS: &[(&str, Fate, &str)] = &[
     (
         "CandidateInstanceExpireMinutes",
         Differently,
-        "a rule by `register-candidate` holds for an hour, one by `quorate promotion-rule` until it is changed",
+        "a rule set by `register-candidate` lasts an hour; one set by `quorate promotion-rule` lasts \
+         until it is changed",
     ),
     (
         "PseudoGTIDPattern PseudoGTIDPatternIsFixedSubstring PseudoGTIDMonotonicHint BinlogEventsChunkSize \
       SkipBinlogEventsContaining",
         Differently,
-        "policy binlog_marks_ms writes marks; orchestrator's are known, too",
+        "policy binlog_marks_ms writes Pseudo-GTID markers; orchestrator's markers are recognized too",
     ),
     (
         "MasterFailoverLostInstancesDowntimeMinutes",
         Differently,
         "a lost server counts as in downtime until it rejoins or is forgotten",
     ),
-    ("ReduceReplicationAnalysisCount", Needless, "there is no database behind the nodes"),
+    ("ReduceReplicationAnalysisCount", Needless, "Quorate has no backend database"),
     (
         "DetachLostReplicasAfterMasterFailover DetachLostSlavesAfterMasterFailover MasterFailoverDetachReplicaMasterHost \
       MasterFailoverDetachSlaveMasterHost PostponeReplicaRecoveryOnLagMinutes PostponeSlaveRecoveryOnLagMinutes",
         Differently,
-        "replicas follow as soon as they can; who cannot is named in the record",
+        "replicas are re-pointed as soon as possible; the recovery record lists those that could not be",
     ),
-    ("LowerReplicaVersionAllowed", NotSupported, "a replica of an older series may stop at any statement"),
+    (
+        "LowerReplicaVersionAllowed",
+        NotSupported,
+        "a replica with an older major version may fail on any statement",
+    ),
     (
         "ReasonableMaintenanceReplicationLagSeconds",
         Needless,
-        "a move shows how far behind each server is before it begins",
+        "a move shows each server's lag before it starts",
     ),
     ("MaxConcurrentReplicaOperations", Differently, "policy `moves_at_once`"),
-    ("OSCIgnoreHostnameFilters", NotSupported, "`cluster-osc-replicas` names any"),
-    ("FailureDetectionPeriodBlockMinutes", Needless, "each detection is told once"),
+    ("OSCIgnoreHostnameFilters", NotSupported, "`cluster-osc-replicas` does not filter by host name"),
+    ("FailureDetectionPeriodBlockMinutes", Needless, "each detection is reported once"),
     (
         "CoMasterRecoveryMustPromoteOtherCoMaster",
         NotSupported,
-        "promotion rules and datacenters say who is promoted",
+        "promotion rules and datacenters determine which server is promoted",
     ),
     (
         "RecoverLockedSemiSyncMaster ReasonableLockedSemiSyncMasterSeconds",
         Differently,
         "policy `semi_sync_acks` and `on_too_few_ackers`",
     ),
-    ("RecoveryPeriodBlockMinutes", Needless, "counts only where RecoveryPeriodBlockSeconds is 0"),
+    ("RecoveryPeriodBlockMinutes", Needless, "used only if RecoveryPeriodBlockSeconds is 0"),
     ("PostTakeMasterProcesses", NotSupported, "no hook runs after `take-master` on an intermediate source"),
     (
         "ZkAddress ConsulScheme ConsulAclToken ConsulCrossDataCenterDistribution ConsulKVStoreProvider ConsulMaxKVsPerTransaction",
         Differently,
-        "docs/publishing.md: etcd and Consul; not ZooKeeper",
+        "etcd and Consul are supported, ZooKeeper is not (docs/publishing.md)",
     ),
     (
         "GraphiteAddr GraphitePath GraphiteConvertHostnameDotsToUnderscores GraphitePollSeconds",
@@ -169,12 +182,13 @@ const KEYS: &[(&str, Fate, &str)] = &[
         "AuthenticationMethod HTTPAuthUser HTTPAuthPassword AuthUserHeader PowerAuthUsers PowerAuthGroups AccessTokenUseExpirySeconds \
       AccessTokenExpiryMinutes OAuthClientId OAuthClientSecret OAuthScopes",
         Differently,
-        "section `rights` of each node's file: users with hashed passwords, certificates, or a proxy's header",
+        "use section `rights` of each node's configuration file: hashed passwords, certificates, or \
+         a proxy's header",
     ),
     (
         "UseSSL UseMutualTLS SSLSkipVerify SSLPrivateKeyFile SSLCertFile SSLCAFile SSLValidOUs",
         Differently,
-        "section `tls` of each node's file",
+        "use section `tls` of each node's configuration file",
     ),
     (
         "AgentsServerPort ServeAgentsHttp AgentsUseSSL AgentsUseMutualTLS AgentSSLSkipVerify AgentSSLPrivateKeyFile AgentSSLCertFile \
@@ -185,7 +199,8 @@ const KEYS: &[(&str, Fate, &str)] = &[
     ),
 ];
 
-/// What becomes of a key, in any case of its letters: orchestrator reads it so.
+/// Returns how a key is migrated, with the note for the report. Like orchestrator, this ignores the key's
+/// case.
 pub fn fate(key: &str) -> (Fate, &'static str) {
     let has = |names: &str| names.split_whitespace().any(|name| name.eq_ignore_ascii_case(key));
     let known = KEYS.iter().find(|(names, _, _)| has(names));
@@ -199,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_stands_once() {
+    fn each_key_is_listed_once() {
         let mut names: Vec<&str> = KEYS.iter().flat_map(|(names, _, _)| names.split_whitespace()).collect();
         let count = names.len();
         names.sort_unstable();

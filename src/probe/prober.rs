@@ -1,14 +1,16 @@
-//! The loop of one prober: wait, take what woke it, act. Waiting is the only thing it awaits, besides the reader of
-//! its events.
+//! The event loop of one prober. It awaits only its next wakeup and room in its event channel, so it never
+//! blocks on a server.
+//!
+//! The persistent connection has three states:
 //!
 //! ```text
-//!             due, command                  answer
+//!        probe due, or command            response
 //!   Idle ------------------------> Busy -----------------> Idle
-//!    |                              |  no answer in 1 s: *silent* is told, the answer is still awaited (LINGER),
-//!    | connection ended             |  and fresh attempts begin; the first that succeeds takes its place
-//!    v                              v connection ended
+//!    |                              |  No response in 1 s: `Silent` is reported and new connections are tried.
+//!    | connection closed            |  The first to succeed replaces this one, unless the late response comes first.
+//!    v                              v connection closed
 //!   None <--------------------------+
-//!    | at once, then at the interval: a fresh attempt; one that answers is held from then on
+//!    | A new connection is tried at once and then at each interval. The first that responds becomes the persistent one.
 //! ```
 
 use std::{
@@ -33,9 +35,9 @@ use super::{
 };
 use crate::session::{Account, FactsReader, Reading, Session};
 
-/// A probe without an answer for this long is told as *silent*.
+/// A probe without a response for this long is reported as [`Outcome::Silent`].
 const SILENT_AFTER: Duration = Duration::from_secs(1);
-/// How long a stopping prober waits for the answer that is under way.
+/// How long a stopping prober waits for a pending response, so that it can close the connection cleanly.
 const GOODBYE_WITHIN: Duration = Duration::from_millis(200);
 enum Held {
     None,
@@ -43,7 +45,7 @@ enum Held {
     Busy { seq: u64, id: Option<u32>, began: Instant, told_silent: bool, task: AbortHandle },
 }
 
-/// A fresh attempt under way.
+/// A running attempt on a new connection.
 struct Fresh {
     seq: u64,
     urgent: bool,
@@ -69,7 +71,7 @@ pub(super) struct Prober {
     finished: mpsc::UnboundedReceiver<Finished>,
     reader: FactsReader,
     held: Held,
-    /// At most two: one by the interval, one urgent.
+    /// The running attempts on new connections: at most one scheduled and one urgent.
     fresh: Vec<Fresh>,
     seq: u64,
     urgents: Urgents,
@@ -112,11 +114,11 @@ impl Prober {
 
     pub(super) async fn run(mut self) {
         loop {
-            let told = match self.wait().await {
+            let events = match self.wait().await {
                 Woke::Over => break,
-                woke => self.take(woke),
+                wakeup => self.take(wakeup),
             };
-            for event in told {
+            for event in events {
                 if self.events.send(event).await.is_err() {
                     return self.stop().await;
                 }
@@ -125,7 +127,8 @@ impl Prober {
         self.stop().await;
     }
 
-    /// Says goodbye where that is quick: the server counts a connection that just ends as aborted.
+    /// Closes the connection cleanly if that is quick, because the server counts a dropped connection as
+    /// aborted.
     async fn stop(mut self) {
         for fresh in &self.fresh {
             fresh.task.abort();
@@ -133,7 +136,7 @@ impl Prober {
         match self.held {
             Held::Idle(session) => session.close().await,
             Held::Busy { seq, task, .. } => {
-                let answer = async {
+                let response = async {
                     while let Some(finished) = self.finished.recv().await {
                         if finished.seq == seq {
                             return finished.session;
@@ -141,7 +144,7 @@ impl Prober {
                     }
                     None
                 };
-                if let Ok(Some(session)) = timeout(GOODBYE_WITHIN, answer).await {
+                if let Ok(Some(session)) = timeout(GOODBYE_WITHIN, response).await {
                     session.close().await;
                 }
                 task.abort();
@@ -179,30 +182,30 @@ impl Prober {
         late.into_iter().chain(self.urgents.next_end()).fold(self.pace.next(), Instant::min)
     }
 
-    /// Everything that is not waiting. Returns what is to be told.
-    fn take(&mut self, woke: Woke) -> Vec<ProbeEvent> {
+    /// Handles a wakeup without blocking, and returns the events to report.
+    fn take(&mut self, wakeup: Woke) -> Vec<ProbeEvent> {
         let now = Instant::now();
-        let mut told = Vec::new();
-        match woke {
+        let mut events = Vec::new();
+        match wakeup {
             Woke::Over => {}
             Woke::Command(command) => self.obey(command, now),
             Woke::Ended(why) => {
                 self.held = Held::None;
                 self.seq += 1;
-                told.push(self.event(self.seq, now, now, false, Outcome::Closed(why)));
-                // Reconnects at once: the next answer or refusal is what a verdict is made of.
+                events.push(self.event(self.seq, now, now, false, Outcome::Closed(why)));
+                // Reconnect at once, because the next response or refusal decides the verdict.
                 self.start_fresh(false);
                 self.pace.began(now);
             }
-            Woke::Finished(finished) => self.finish(finished, now, &mut told),
+            Woke::Finished(finished) => self.finish(finished, now, &mut events),
             Woke::Time => {}
         }
-        for event in &told {
+        for event in &events {
             self.urgents.settle(event);
         }
         if let Some(silent) = self.silence(now) {
             self.urgents.settle(&silent);
-            told.push(silent);
+            events.push(silent);
         }
         self.urgents.expire(now);
         if self.pace.take_retry(now) && self.fresh.is_empty() {
@@ -211,30 +214,31 @@ impl Prober {
         if self.pace.is_due(now) {
             self.probe(now);
         }
-        told
+        events
     }
 
     fn obey(&mut self, command: Command, now: Instant) {
         match command {
-            Command::Urgent { bound, answer } => {
+            Command::Urgent { bound: timeout, answer: reply } => {
                 if !self.fresh.iter().any(|fresh| fresh.urgent) {
                     self.start_fresh(true);
                 }
                 let seq = self.fresh.iter().filter(|f| f.urgent).map(|f| f.seq).max().unwrap_or(self.seq);
                 self.start_held(now);
-                let why = format!("no answer within {} ms", bound.as_millis());
+                let why = format!("no answer within {} ms", timeout.as_millis());
                 let silence = Outcome::Silent(Silence { greeted: true, why });
-                let silent = self.event(seq, now, now + bound, true, silence);
-                self.urgents.add(Urgent { until: now + bound, seq, last: None, silent, answer });
+                let silent = self.event(seq, now, now + timeout, true, silence);
+                self.urgents.add(Urgent { until: now + timeout, seq, last: None, silent, answer: reply });
             }
             Command::Reprobe => self.pace.hurry(now),
-            // A probe at once would leave the inventory out again, and the caller would ask again at once.
+            // An immediate probe would skip the inventory again, and the caller would repeat its request in a
+            // tight loop.
             Command::Inventory if !self.hung.is_empty() => self.pace.make_inventory_due(now),
             Command::Inventory => self.pace.hurry_inventory(now),
             Command::Settings(settings) => {
-                let dialled = self.pace.dial_again(now);
+                let previous_interval = self.pace.dial_again(now);
                 self.pace.set(settings, now);
-                if self.pace.dial_again(now) < dialled && !self.fresh.is_empty() {
+                if self.pace.dial_again(now) < previous_interval && !self.fresh.is_empty() {
                     self.abort_fresh();
                     self.start_fresh(!self.urgents.is_empty());
                 }
@@ -250,7 +254,7 @@ impl Prober {
         }
     }
 
-    /// A probe is due: over the held connection where it is free, else over a new one.
+    /// Starts a probe that is due, on the persistent connection if it is idle, and otherwise on a new one.
     fn probe(&mut self, now: Instant) {
         match &self.held {
             Held::Idle(_) => self.start_held(now),
@@ -302,17 +306,17 @@ impl Prober {
         self.fresh.push(Fresh { seq: self.seq, urgent, task });
     }
 
-    fn finish(&mut self, finished: Finished, now: Instant, told: &mut Vec<ProbeEvent>) {
+    fn finish(&mut self, finished: Finished, now: Instant, events: &mut Vec<ProbeEvent>) {
         let Finished { seq, fresh, inventory, began, ended, result, session, reader, hung, not_hung } =
             finished;
         self.hung.remove(&not_hung);
         hung.into_iter().for_each(|id| self.hung.add(id));
-        let known = match fresh {
+        let is_current = match fresh {
             true => self.fresh.iter().any(|f| f.seq == seq),
             false => matches!(self.held, Held::Busy { seq: held, .. } if held == seq),
         };
-        if !known {
-            // Discarded while its result was on the way.
+        if !is_current {
+            // The attempt was discarded while its result was in the queue.
             return;
         }
         self.fresh.retain(|f| f.seq != seq);
@@ -337,7 +341,7 @@ impl Prober {
         }
         let lost_held = !fresh && session.is_none();
         self.keep(session, fresh);
-        told.push(self.event(seq, began, ended, fresh, outcome));
+        events.push(self.event(seq, began, ended, fresh, outcome));
         if lost_held && self.fresh.is_empty() {
             self.start_fresh(false);
             self.pace.began(now);
@@ -346,7 +350,7 @@ impl Prober {
         }
     }
 
-    /// Keeps one connection: the held one while it is well, else the new one.
+    /// Keeps one connection: the persistent one if it is healthy, and otherwise the new one.
     fn keep(&mut self, session: Option<Session>, fresh: bool) {
         let Some(session) = session else {
             if !fresh {
@@ -366,7 +370,7 @@ impl Prober {
         }
     }
 
-    /// The held probe has just become late.
+    /// Returns a `Silent` event if the probe on the persistent connection has just become overdue.
     fn silence(&mut self, now: Instant) -> Option<ProbeEvent> {
         let Held::Busy { seq, id, began, told_silent, .. } = &mut self.held else { return None };
         if *told_silent || now < *began + SILENT_AFTER {

@@ -8,7 +8,8 @@ use crate::{
     session::{Reading, Scope},
 };
 
-/// Probes that sample after the position stood still. The second one covers MariaDB, whose position moves once more when a
+/// The number of probes that sample after the position stopped advancing. The second one covers MariaDB,
+/// whose position moves once more when a
 /// commit begins to hang.
 const SAMPLES: u8 = 2;
 /// Probes between two readings of the transactions' sizes. InnoDB only refreshes that list after 100 ms without a reader.

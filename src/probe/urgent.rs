@@ -1,4 +1,4 @@
-//! Those who asked for a fresh look and wait for it, each up to a bound of its own.
+//! Callers that wait for an urgent probe, each with its own deadline.
 
 use tokio::time::Instant;
 
@@ -6,19 +6,19 @@ use tokio::sync::oneshot;
 
 use super::ProbeEvent;
 
-/// One who waits.
+/// One caller that waits for an urgent probe.
 pub(super) struct Urgent {
     pub(super) until: Instant,
-    /// A refusal counts only from attempts begun for it: this one or a later.
+    /// The attempt that was started for this caller. A refusal from an earlier attempt does not count.
     pub(super) seq: u64,
-    /// What was seen and settles nothing.
+    /// The latest inconclusive event.
     pub(super) last: Option<ProbeEvent>,
-    /// What it is told if nothing is seen.
+    /// The event to return if there is no other by the deadline.
     pub(super) silent: ProbeEvent,
     pub(super) answer: oneshot::Sender<ProbeEvent>,
 }
 
-/// All who wait. Their number is bounded by the queue they come through and their bounds.
+/// All waiting callers. Their number is limited by the command queue and by their deadlines.
 #[derive(Default)]
 pub(super) struct Urgents(Vec<Urgent>);
 
@@ -31,17 +31,17 @@ impl Urgents {
         self.0.is_empty()
     }
 
-    /// When the first of them stops waiting.
+    /// Returns the earliest deadline.
     pub(super) fn next_end(&self) -> Option<Instant> {
         self.0.iter().map(|urgent| urgent.until).min()
     }
 
-    /// Tells an event to whom it settles.
+    /// Sends the event to each caller for which it is conclusive.
     pub(super) fn settle(&mut self, event: &ProbeEvent) {
         for mut urgent in std::mem::take(&mut self.0) {
             let counts = event.outcome.spoke() || event.seq >= urgent.seq;
             if event.outcome.settles() && counts {
-                // Who asked may have gone.
+                // The caller may have stopped waiting.
                 let _ = urgent.answer.send(event.clone());
                 continue;
             }
@@ -52,7 +52,7 @@ impl Urgents {
         }
     }
 
-    /// Ends the waits whose time is over.
+    /// Replies to the callers whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant) {
         for urgent in std::mem::take(&mut self.0) {
             if urgent.until <= now {
