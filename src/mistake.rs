@@ -1,65 +1,66 @@
-//! Planted mistakes: each is one that a good engineer could make, and each must be caught by a check of the simulation or
-//! by a test (`cargo chaos mutants` makes each and prints what caught it). A build with the feature
-//! `planted-mistakes` holds them all and makes the one that `QUORATE_MISTAKE` names; without the feature [`planted`] is a
-//! constant `false`, and a release build with it is refused.
+//! Mutants: plausible bugs that can be injected on purpose, to prove that the simulation or a test catches
+//! each of them. `cargo chaos mutants` enables them one at a time and prints what caught each.
+//!
+//! A build with the feature `planted-mistakes` contains all mutants, and enables the one that
+//! `QUORATE_MISTAKE` names. Without the feature, [`planted`] is the constant `false`. A release build with
+//! the feature does not compile.
 
 use std::fmt;
 
 use crate::model::near::near;
 
 #[cfg(all(feature = "planted-mistakes", not(debug_assertions)))]
-compile_error!("planted mistakes break promises: a release build may not have them");
+compile_error!("the feature `planted-mistakes` injects bugs and is not allowed in a release build");
 
-/// Names the mistake that is made, in the environment.
+/// The environment variable that selects the mutant.
 pub const VARIABLE: &str = "QUORATE_MISTAKE";
 
-/// Whether this build can make mistakes at all.
+/// Whether this build contains the mutants.
 pub const COMPILED_IN: bool = cfg!(feature = "planted-mistakes");
 
-/// Whether this mistake is to be made here.
+/// Returns whether this mutant is enabled.
 #[cfg(not(feature = "planted-mistakes"))]
 #[inline(always)]
 pub const fn planted(_: Mistake) -> bool {
     false
 }
 
-/// Whether this mistake is to be made here.
+/// Returns whether this mutant is enabled.
 #[cfg(feature = "planted-mistakes")]
 pub fn planted(mistake: Mistake) -> bool {
     static CHOSEN: std::sync::OnceLock<Option<Mistake>> = std::sync::OnceLock::new();
     *CHOSEN.get_or_init(|| chosen().unwrap_or_else(|unknown| panic!("{unknown}"))) == Some(mistake)
 }
 
-/// The mistake that the environment asks for. A build that can make none does not look there.
+/// Returns `None`, because a build without mutants ignores the environment variable.
 #[cfg(not(feature = "planted-mistakes"))]
 pub const fn chosen() -> Result<Option<Mistake>, UnknownMistake> {
     Ok(None)
 }
 
-/// The mistake that the environment asks for.
+/// Returns the mutant that the environment variable selects.
 #[cfg(feature = "planted-mistakes")]
 pub fn chosen() -> Result<Option<Mistake>, UnknownMistake> {
     let name = std::env::var_os(VARIABLE);
     name.map(|name| Mistake::named(&name.to_string_lossy())).transpose()
 }
 
-/// What one mistake is.
+/// The description of one mutant.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
-    /// Which.
     pub mistake: Mistake,
-    /// What it is called.
+    /// The value of `QUORATE_MISTAKE` that selects it.
     pub name: &'static str,
-    /// The promise it breaks (docs/ARCHITECTURE.md).
+    /// The promise that it breaks (docs/ARCHITECTURE.md).
     pub promise: &'static str,
-    /// The files under `src/` in which it is planted.
+    /// The files under `src/` that contain the injected bug.
     pub places: &'static [&'static str],
-    /// What is wrong.
+    /// A description of the bug.
     pub wrong: &'static str,
 }
 
 impl Mistake {
-    /// The one of that name.
+    /// Looks up a mutant by name.
     pub fn named(name: &str) -> Result<Self, UnknownMistake> {
         let found = TABLE.iter().find(|row| row.name == name);
         found.map(|row| row.mistake).ok_or_else(|| UnknownMistake {
@@ -69,12 +70,11 @@ impl Mistake {
     }
 }
 
-/// No mistake has that name.
+/// The error for an unknown mutant name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownMistake {
-    /// The name.
     pub name: String,
-    /// Names near it.
+    /// Similar names to suggest.
     pub near: Vec<String>,
 }
 
@@ -82,15 +82,16 @@ impl std::error::Error for UnknownMistake {}
 
 impl fmt::Display for UnknownMistake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "no planted mistake is called `{}`", self.name)?;
+        write!(f, "unknown mutant `{}`", self.name)?;
         match self.near.is_empty() {
             true => Ok(()),
-            false => write!(f, "; near it: {}", self.near.join(", ")),
+            false => write!(f, "; did you mean {}?", self.near.join(", ")),
         }
     }
 }
 
-/// This machine's wall clock, Unix milliseconds: what [`Mistake::BlockFromLocalClock`] reads, and `core` never does.
+/// Returns the wall clock in Unix milliseconds. It exists for [`Mistake::BlockFromLocalClock`], because
+/// `core` cannot read a clock.
 pub fn local_clock_ms() -> u64 {
     let since = std::time::SystemTime::UNIX_EPOCH.elapsed();
     since.map_or(0, |since| since.as_millis() as u64)
@@ -98,13 +99,13 @@ pub fn local_clock_ms() -> u64 {
 
 macro_rules! table {
     ($($mistake:ident $name:literal $promise:literal [$($place:literal),+] $wrong:literal;)+) => {
-        /// The mistakes there are.
+        /// The bugs that can be injected.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Mistake {
             $(#[doc = $wrong] $mistake,)+
         }
 
-        /// All of them, by promise.
+        /// All mutants, ordered by promise.
         pub const TABLE: &[Row] = &[$(Row {
             mistake: Mistake::$mistake,
             name: $name,
@@ -117,119 +118,122 @@ macro_rules! table {
 
 table! {
     PermitNotChecked "permit-not-checked" "P1" ["executor/permit.rs"]
-        "a permit that has expired still lets statements through";
+        "an expired permit still allows statements";
     PermitOutlivesPause "permit-outlives-pause" "P1" ["executor/pulse.rs"]
-        "a permit from before a pause of the process lets statements through after it";
+        "a permit issued before the process stalled still allows statements afterwards";
     YoungerSessionLent "younger-session-lent" "P1" ["executor/slot.rs"]
-        "a step goes over a session that was opened behind what its permit rests on";
+        "a step uses a session that was opened after the leadership check behind its permit";
     SessionNotConfirmed "session-not-confirmed" "P1" ["server/driver/promotion.rs"]
-        "where a session was opened for a step, its permit is dated anew without asking who leads";
+        "after a session is opened for a step, the permit is renewed without confirming leadership";
     ForeignDriverGoesOn "foreign-driver-goes-on" "P1" ["server/driver/promotion.rs"]
-        "a driver acts on although the log has given its recovery to another";
+        "a driver continues although the log has assigned its recovery to another leader";
     DelegationNotChecked "delegation-not-checked" "P1" ["server/peer.rs"]
-        "a node fences on another's word, without looking whether the log still allows it";
+        "a node fences a server at a peer's request, without checking that the log still allows it";
     QuorumCountsReporters "quorum-counts-reporters" "P2" ["core/agreement.rs"]
-        "a majority is taken of the nodes that reported, not of those that vote";
+        "the majority is computed from the nodes that reported, not from all voters";
     StaleVerdictAccepted "stale-verdict-accepted" "P2" ["core/agreement.rs"]
-        "a verdict counts however old it is";
+        "a verdict counts regardless of its age";
     ReplicasNotHeard "replicas-not-heard" "P2" ["core/analysis/rows.rs"]
-        "a primary that this node does not reach is dead, whatever its replicas receive from it";
+        "an unreachable primary counts as dead even if its replicas still receive from it";
     SwitchoverHoldsNoSlot "switchover-holds-no-slot" "P3" ["core/replicated/query.rs"]
-        "a failover starts beside a running switchover";
+        "a failover starts while a switchover is running";
     BlockTooShort "block-too-short" "P3" ["core/replicated/apply/recoveries.rs"]
-        "the length of a block is taken for seconds, and divided";
+        "the cooldown's length is mistaken for another unit and divided";
     BlockFromLocalClock "block-from-local-clock" "P3" ["core/replicated/apply/recoveries.rs"]
-        "the end of a block is computed from the clock of the node that applies the entry";
+        "the end of a cooldown is computed from the clock of the node that applies the entry";
     BlockForgottenInSnapshot "block-forgotten-in-snapshot" "P3" ["raft/machine.rs"]
-        "blocks are left out of snapshots";
+        "cooldowns are left out of snapshots";
     DowntimeIgnoredAfterRestart "downtime-ignored-after-restart" "P3" ["raft/machine.rs"]
-        "downtimes are left out of snapshots: a node that restarts knows of none";
+        "downtimes are left out of snapshots, so a restarted node has none";
     ClusterSwitchIgnored "cluster-switch-ignored" "P3" ["core/replicated/query.rs"]
-        "only the global switch stops automatic recoveries, not the cluster's own";
+        "only the global setting disables automatic recoveries; the cluster's own is ignored";
     LateStartExecuted "late-start-executed" "P4" ["server/leader/recoveries.rs"]
-        "a start that was committed late is executed without asking the observers again";
+        "a recovery whose start was committed late runs without rechecking the verdicts";
     ForeignRecoveryBegun "foreign-recovery-begun" "P4" ["server/leader/recoveries.rs"]
-        "a request that is answered with another term's recovery begins that, and nobody takes it over";
+        "a start request that returns another term's recovery begins running it instead of taking it \
+         over";
     DecidedAnewBySuccessor "decided-anew-by-successor" "P4" ["core/operation/promotion/stages.rs"]
-        "a successor chooses a candidate itself instead of going by the committed decision";
+        "a new leader chooses a candidate again instead of following the committed decision";
     EndNotAudited "end-not-audited" "P4" ["core/replicated/apply/recoveries.rs"]
-        "the end of a cancelled recovery is not in the audit trail";
+        "the end of a cancelled recovery is missing from the audit log";
     UnknownTakenForNo "unknown-taken-for-no" "P4" ["core/operation/promotion/fences.rs"]
-        "a fence that ended unknown counts as one that did not land";
+        "a fence with an unknown outcome counts as not applied";
     StepRerunNotIdempotent "step-rerun-not-idempotent" "P4" ["executor/actions/apply.rs"]
-        "detaching a server that is detached already is refused";
+        "detaching a server that is already detached fails";
     FenceAfterPromote "fence-after-promote" "P5" ["core/operation/promotion/stages.rs"]
-        "the old primary is not fenced before another is promoted; the standing order does it later";
+        "the old primary is fenced only later, by the pending fence, and not before the promotion";
     DrainSkipped "drain-skipped" "P5" ["core/operation/promotion/advance.rs"]
-        "the candidate is not waited for until it has applied what it received";
+        "the promotion does not wait for the candidate to apply its relay log";
     AckersAfterWritable "ackers-after-writable" "P5" ["core/operation/promotion/ackers.rs"]
-        "under semi-sync the candidate takes writes before its ackers follow it";
+        "with semi-sync, the candidate becomes writable before its semi-sync replicas are attached";
     PublishedUnverified "published-unverified" "P5" ["core/operation/promotion/opening.rs"]
-        "a candidate is published although no write on it could be proven";
+        "a candidate is published although its test write failed";
     RepointedBeforePublished "repointed-before-published" "P5" ["core/operation/promotion/opening.rs"]
         "the other replicas are re-pointed while the publication is still being committed";
     RelayLogNotProven "relay-log-not-proven" "P5" ["core/plan/applied.rs"]
-        "what was received counts as applied when the applier runs";
+        "the relay log counts as applied whenever the applier is running";
     OthersLeftAtStop "others-left-at-stop" "P5" ["executor/actions/sessions.rs"]
-        "a receiver counts as stopped though an earlier leader's session may still start it";
+        "a receiver counts as stopped although an earlier leader's session may still start it";
     CandidateByExecutedSet "candidate-by-executed-set" "P6" ["core/plan/choose.rs"]
         "candidates are compared by what they have executed, not by what they have received";
     FirstSlowStopWins "first-slow-stop-wins" "P6" ["core/operation/promotion/stages.rs"]
-        "where all receivers stop slowly, the first that stopped is promoted, whatever the others received";
+        "if all receivers stop slowly, the first to stop is promoted, whatever the others received";
     OneAckerTooFewRevoked "one-acker-too-few-revoked" "P6" ["core/plan/choose/loss.rs"]
-        "under semi-sync as many unreached ackers are accepted as a commit waits for";
+        "with semi-sync, a failover tolerates as many unreachable semi-sync replicas as a commit \
+         waits for";
     ShrunkSetAccepted "shrunk-set-accepted" "P6" ["core/plan/marks.rs"]
-        "an acker that lost what it had received counts as one that was reached";
+        "a semi-sync replica that lost received transactions still counts as reached";
     RestartedAckerTrusted "restarted-acker-trusted" "P6" ["core/plan/marks.rs"]
-        "an acker that was started anew counts as one that holds what it acknowledged before";
+        "a restarted semi-sync replica is trusted to have everything that it acknowledged before";
     RejoiningAckerNotListed "rejoining-acker-not-listed" "P6" ["core/replicated/apply/orders.rs"]
-        "a returned primary acknowledges from its pointing on, and is on record as an acker a moment later";
+        "a rejoining primary starts acknowledging commits before it is recorded as a semi-sync replica";
     ShortenedPrimaryOpened "shortened-primary-opened" "P6" ["core/plan/marks.rs"]
-        "an old primary that lost its own last transactions is opened to clients again";
+        "an old primary that lost its own last transactions is made writable again";
     ShortenedCandidatePromoted "shortened-candidate-promoted" "P6" ["executor/actions/fence.rs"]
-        "a candidate that lost what it must hold since it was drained takes writes";
+        "a candidate that lost required transactions after catching up is made writable";
     SwitchoverWithoutEquality "switchover-without-equality" "P6" ["core/plan/choose.rs"]
-        "a switchover does not wait for what the old primary holds beyond its candidate";
+        "a switchover does not wait for the candidate to catch up with the old primary";
     LossNotNamed "loss-not-named" "P6" ["core/plan/choose.rs"]
-        "what only the old primary was seen to hold is not named as lost";
+        "transactions that were seen only on the old primary are not reported as lost";
     SemiSyncTimeoutIgnored "semi-sync-timeout-ignored" "P6" ["core/plan/durability.rs"]
-        "a source that gives up waiting for acknowledgements counts as protected";
+        "a source with a finite semi-sync timeout counts as protected";
     DryRunThatActs "dry-run-that-acts" "P7" ["api/dispatcher.rs"]
-        "a request that only asks what would happen is carried out";
+        "a dry run is really executed";
     RefusalToldOnce "refusal-told-once" "P7" ["server/leader/refusals.rs"]
-        "a refusal that was told once is not told again, for the next failure either";
+        "a refusal that was reported once is never reported again, even for the next failure";
     UndoForgetsUnknownStops "undo-forgets-unknown-stops" "P7" ["core/operation/promotion/undo.rs"]
-        "undoing starts only receivers that were seen stopped, not those whose stop ended unknown";
+        "a rollback restarts only the receivers seen stopped, not those whose stop had an unknown \
+         outcome";
     ReturnedPrimaryLeftWritable "returned-primary-left-writable" "P8" ["server/fencer.rs"]
         "a replaced primary that returns is not fenced";
     VoteNotFlushed "vote-not-flushed" "P9" ["raft/store.rs"]
-        "a vote is answered before it is on the disk";
+        "a vote is granted before it is flushed to disk";
     AppliedIndexAheadOfState "applied-index-ahead-of-state" "P9" ["raft/machine.rs"]
-        "an entry counts as applied before it is";
+        "the applied index advances before the entry is applied";
     IncarnationNotChecked "incarnation-not-checked" "P9" ["raft/gate.rs"]
-        "a node with a wiped data directory is believed under its old id";
+        "a node with a wiped data directory is accepted under its old id";
     RequestIdNotDeduplicated "request-id-not-deduplicated" "P9" ["core/replicated/apply.rs"]
-        "a request that is sent again takes effect again";
+        "a repeated request takes effect twice";
     RequestIdNotForwarded "request-id-not-forwarded" "P9" ["server/group.rs"]
-        "a follower passes a request on without its id";
+        "a follower forwards a request without its id";
     LogTimeFromWallClock "log-time-from-wall-clock" "P10" ["server/group.rs"]
         "a leader stamps entries with its wall clock";
     ChangedServerPromoted "changed-server-promoted" "P11" ["core/plan/choose.rs", "core/replicated/apply/decisions.rs"]
-        "a server whose identity changed, or that was set aside, is a candidate";
+        "a server whose identity changed, or that is quarantined, can be a candidate";
     IdentityNotChecked "identity-not-checked" "P11" ["executor/batch.rs"]
-        "statements go to whatever server answers at the address";
+        "statements are sent to whichever server is at the address";
     StrangerBelieved "stranger-believed" "P11" ["server/observer.rs"]
-        "whoever answers at a member's address is taken for that member";
+        "any server at a member's address is treated as that member";
     ErrantServerPromoted "errant-server-promoted" "P11" ["core/plan/choose.rs"]
-        "a server with transactions that nobody else knows is a candidate like any other";
+        "a server with errant transactions is a candidate like any other";
     ReturnedPrimaryNotCompared "returned-primary-not-compared" "P11" ["core/plan/rejoin.rs"]
-        "a returned primary is rejoined whatever it holds";
+        "a returning primary is rejoined without comparing its transactions";
     TimeoutIsDeath "timeout-is-death" "P12" ["core/analysis/derive.rs"]
-        "a probe that was not answered in time is evidence as hard as a refused connection";
+        "a probe timeout counts as hard evidence, like a refused connection";
     UrgentRoundNotAwaited "urgent-round-not-awaited" "P12" ["core/agreement.rs"]
-        "silence counts before an urgent round has ended without an answer";
+        "silence counts as evidence before an urgent probe round has confirmed it";
     SaturatedIsDead "saturated-is-dead" "P12" ["core/analysis/derive.rs"]
-        "a server without a free connection counts as gone";
+        "a server that has reached its connection limit counts as dead";
 }
 
 #[cfg(test)]
@@ -259,33 +263,40 @@ mod tests {
         }
     }
 
-    /// One that is planted nowhere, or that nobody says how to catch, proves nothing.
+    /// A mutant proves nothing unless it is injected somewhere and the chaos harness knows how to catch it.
     #[test]
-    fn each_is_planted_where_the_table_says_and_somebody_says_how_to_catch_it() {
+    fn each_mutant_is_injected_where_listed_and_has_a_detector() {
         let src = root().join("src");
         let mut files = Vec::new();
         sources(&src, &mut files);
         files.retain(|file| *file != src.join("mistake.rs"));
         let files: Vec<(String, String)> = files
             .into_iter()
-            .map(|file| (file.strip_prefix(&src).expect("below it").display().to_string(), read(&file)))
+            .map(|file| {
+                (file.strip_prefix(&src).expect("a path under src").display().to_string(), read(&file))
+            })
             .collect();
         let ways = read(&root().join("chaos/src/mutants/ways.rs"));
         for row in TABLE {
             let planted = format!("planted(Mistake::{:?})", row.mistake);
             let found: Vec<&str> =
                 files.iter().flat_map(|(file, text)| text.matches(&planted).map(|_| file.as_str())).collect();
-            assert_eq!(found.len(), row.places.len(), "{}: planted in {found:?}", row.name);
+            assert_eq!(found.len(), row.places.len(), "{}: injected in {found:?}", row.name);
             let found: BTreeSet<&str> = found.into_iter().collect();
             assert_eq!(found, row.places.iter().copied().collect(), "{}", row.name);
-            assert_eq!(ways.matches(&format!("\"{}\"", row.name)).count(), 1, "{}: the ways", row.name);
+            assert_eq!(
+                ways.matches(&format!("{} needs exactly one entry in the chaos harness", row.name)).count(),
+                1,
+                "{}: the ways",
+                row.name
+            );
         }
         let named = ways.matches("way(").count() - 1;
-        assert_eq!(named, TABLE.len(), "ways for mistakes that there are not");
+        assert_eq!(named, TABLE.len(), "the chaos harness lists mutants that do not exist");
     }
 
     #[test]
-    fn each_is_called_after_its_variant_and_says_what_it_breaks() {
+    fn each_mutant_is_named_after_its_variant_and_cites_a_promise() {
         for row in TABLE {
             let mut name = String::new();
             for letter in format!("{:?}", row.mistake).chars() {
@@ -302,13 +313,10 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_name_is_answered_with_near_ones() {
-        let unknown = Mistake::named("drain-skiped").expect_err("there is none");
-        assert_eq!(
-            unknown.to_string(),
-            "no planted mistake is called `drain-skiped`; near it: drain-skipped"
-        );
-        let unknown = Mistake::named("block").expect_err("there is none");
+    fn an_unknown_name_gets_suggestions() {
+        let unknown = Mistake::named("the name is misspelled").expect_err("there is none");
+        assert_eq!(unknown.to_string(), "unknown mutant `drain-skiped`; did you mean drain-skipped?");
+        let unknown = Mistake::named("the name is incomplete").expect_err("there is none");
         assert!(unknown.near.contains(&"block-too-short".to_owned()), "{unknown}");
     }
 }

@@ -1,5 +1,6 @@
-//! Telling others what happened: the effects, each bounded and ended by dropping it. Who is told what, and when again, is
-//! `core::publish`'s to say; `server::publisher` joins them.
+//! Delivers events to commands, webhooks and key-value stores. Dropping a delivery's future cancels it.
+//! `core::publish` decides which sink gets which event and when to retry, and `daemon::publisher` connects
+//! the two.
 
 pub mod command;
 pub mod store;
@@ -16,7 +17,7 @@ pub struct DeliveryError {
     pub why: String,
     /// Whether the same request would be rejected again.
     pub is_permanent: bool,
-    /// The time that the receiver asks to be left alone for.
+    /// How long the receiver asked the sender to wait before retrying.
     pub retry_after: Option<Duration>,
 }
 

@@ -1,4 +1,4 @@
-//! orchestrator's state from the tables of its own database: the same in SQLite and in MySQL.
+//! Reads orchestrator's state from its backend database. The tables are the same in SQLite and MySQL.
 
 use std::{path::Path, time::Duration};
 
@@ -8,10 +8,11 @@ use crate::{
     session::{Account, Purpose, Session, SessionOptions},
 };
 
-/// Bound of reading one table.
+/// The timeout for reading one table.
 const READ: Duration = Duration::from_secs(30);
 
-/// Tables and their columns, in the order in which [`join`] wants them. Ends of downtimes are Unix seconds, or UTC as text.
+/// The tables and columns to read, in the order that [`join`] expects. A downtime's end is in Unix seconds or
+/// is UTC text.
 const TABLES: [(&str, &[&str]); 8] = [
     ("database_instance", &["hostname", "port", "cluster_name", "data_center", "region"]),
     ("cluster_alias", &["cluster_name", "alias"]),
@@ -26,10 +27,10 @@ const TABLES: [(&str, &[&str]); 8] = [
     ("database_instance_pool", &["hostname", "port", "pool"]),
 ];
 
-/// Rows of each table.
+/// The rows of each table in [`TABLES`].
 type Tables = [Vec<Vec<String>>; 8];
 
-/// From a node's file.
+/// Reads the state from the SQLite file of an orchestrator node.
 pub fn of_sqlite(file: &Path) -> Result<State, String> {
     let database = Database::open(file)?;
     let mut tables = Tables::default();
@@ -37,22 +38,22 @@ pub fn of_sqlite(file: &Path) -> Result<State, String> {
         *rows = database.table(table, columns)?;
     }
     if tables[0].is_empty() {
-        return Err(format!("{} knows no server: is it orchestrator's?", file.display()));
+        return Err(format!("{} lists no servers; is it orchestrator's database?", file.display()));
     }
     Ok(join(&tables))
 }
 
-/// From a MySQL server.
+/// Reads the state from a MySQL backend at `USER:PASSWORD@HOST:PORT/SCHEMA`.
 pub async fn of_mysql(address: &str) -> Result<State, String> {
-    let wanted = || "write --mysql USER:PASSWORD@HOST:PORT/SCHEMA".to_owned();
-    let (login, place) = address.rsplit_once('@').ok_or_else(wanted)?;
-    let (user, password) = login.split_once(':').ok_or_else(wanted)?;
-    // orchestrator's own way of writing it: `tcp(HOST:PORT)`.
-    let (server, schema) = place.split_once('/').ok_or_else(wanted)?;
+    let usage = || "write --mysql USER:PASSWORD@HOST:PORT/SCHEMA".to_owned();
+    let (login, location) = address.rsplit_once('@').ok_or_else(usage)?;
+    let (user, password) = login.split_once(':').ok_or_else(usage)?;
+    // orchestrator writes the address as `tcp(HOST:PORT)`, which is accepted too.
+    let (server, schema) = location.split_once('/').ok_or_else(usage)?;
     let server = server.trim_start_matches("tcp(").trim_end_matches(')');
     let schema = schema.split('?').next().unwrap_or_default();
     if schema.is_empty() || !schema.chars().all(|c| c.is_alphanumeric() || "_-$".contains(c)) {
-        return Err(wanted());
+        return Err(usage());
     }
     let server = Address::parse_with_port(server, 3306).map_err(|error| error.to_string())?;
     let options =
@@ -105,14 +106,18 @@ fn join(tables: &Tables) -> State {
             cluster.domain.clone_from(domain);
         }
     }
-    let of = |row: &[String]| server(row.first()?, row.get(1)?);
-    let known = |rule: &String| !rule.is_empty() && rule != "neutral";
-    state.rules =
-        rules.iter().filter_map(|row| Some((of(row)?, row.get(2).filter(|r| known(r))?.clone()))).collect();
-    state.tags =
-        tags.iter().filter_map(|row| Some((of(row)?, row.get(2)?.clone(), row.get(3)?.clone()))).collect();
+    let server_of = |row: &[String]| server(row.first()?, row.get(1)?);
+    let is_set = |rule: &String| !rule.is_empty() && rule != "neutral";
+    state.rules = rules
+        .iter()
+        .filter_map(|row| Some((server_of(row)?, row.get(2).filter(|r| is_set(r))?.clone())))
+        .collect();
+    state.tags = tags
+        .iter()
+        .filter_map(|row| Some((server_of(row)?, row.get(2)?.clone(), row.get(3)?.clone())))
+        .collect();
     for row in pools {
-        if let (Some(server), Some(pool)) = (of(row), row.get(2)) {
+        if let (Some(server), Some(pool)) = (server_of(row), row.get(2)) {
             state.pools.entry(pool.clone()).or_default().push(server);
         }
     }
@@ -120,7 +125,7 @@ fn join(tables: &Tables) -> State {
     let downtime = |row: &Vec<String>| {
         let [_, _, _, until, owner, reason] = &row[..] else { return None };
         let until_s = until.parse().ok().or_else(|| civil::seconds(until))?;
-        Some(Downtime { server: of(row)?, owner: owner.clone(), reason: reason.clone(), until_s })
+        Some(Downtime { server: server_of(row)?, owner: owner.clone(), reason: reason.clone(), until_s })
     };
     state.downtimes = active.filter_map(downtime).collect();
     state
@@ -131,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_become_clusters_with_all_that_belongs_to_them() {
+    fn tables_are_joined_into_clusters() {
         let rows = |rows: &[&[&str]]| -> Vec<Vec<String>> {
             rows.iter().map(|row| row.iter().map(|value| (*value).to_owned()).collect()).collect()
         };

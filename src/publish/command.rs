@@ -1,4 +1,5 @@
-//! Programs of the node's own file. No shell: a value of an event is one argument, or part of one, whatever is in it.
+//! Runs the programs that are defined in the node's configuration file. No shell is involved, so an event's
+//! value stays within one argument, whatever it contains.
 
 use std::{
     fmt::Display,
@@ -21,27 +22,27 @@ use tokio::{
 
 use crate::wire::http::hide_urls;
 
-/// Of this node's environment a program gets no more: it may hold passwords.
+/// The variables that a program inherits by default. The rest of the node's environment may contain
+/// passwords.
 const INHERITED: [&str; 5] = ["PATH", "HOME", "USER", "LANG", "TZ"];
 /// The variables that systemd sets for the node's process alone.
 const OF_SERVICE_MANAGER: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
-/// Bytes kept of what a program prints.
+/// How many bytes are kept from the end of a program's output.
 const OUTPUT_MAX: usize = 4_096;
-/// Characters of its last line that are told.
+/// How many characters of the last output line appear in an error.
 const LINE_MAX: usize = 200;
-/// Something that a program leaves running may hold its output open: it is waited for no longer than this.
+/// How long to keep reading output after the program exits. A background process that it started may hold the
+/// pipe open.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
-/// A program as it is run.
+/// A program to run.
 #[derive(Debug, Clone, Default)]
 pub struct Program {
-    /// Which.
     pub path: PathBuf,
-    /// Its arguments.
     pub arguments: Vec<String>,
-    /// Added to its environment.
+    /// Additional environment variables.
     pub environment: Vec<(String, String)>,
-    /// What it reads.
+    /// The data for its standard input.
     pub input: Vec<u8>,
 }
 
@@ -58,13 +59,14 @@ pub enum Inheritance {
     },
 }
 
-/// Runs it to its end; an error is one sentence.
+/// Runs a program until it exits. Any result other than exit status 0 is an error.
 pub async fn run(program: Program) -> Result<(), String> {
     ask(program).await?
 }
 
-/// The same for a program whose exit status is an answer: the outer error is of one that gave none. Dropped before its end, this
-/// ends the program with all that it started.
+/// Runs a program whose exit status is a decision. The inner error is a non-zero exit status. The outer error
+/// means that the program could not be started or was killed. Dropping the future kills the program's whole
+/// process group.
 pub async fn ask(program: Program) -> Result<Result<(), String>, String> {
     ask_inheriting(program, Inheritance::Minimal).await
 }
@@ -74,33 +76,33 @@ pub async fn ask_inheriting(
     program: Program,
     inheritance: Inheritance,
 ) -> Result<Result<(), String>, String> {
-    let (read_by_it, input) = pipe().map_err(plain)?;
-    let (output, written_by_it) = pipe().map_err(plain)?;
+    let (child_stdin, input) = pipe().map_err(plain)?;
+    let (output, child_output) = pipe().map_err(plain)?;
     let mut input = Sender::from_owned_fd(OwnedFd::from(input)).map_err(plain)?;
     let mut output = Receiver::from_owned_fd(OwnedFd::from(output)).map_err(plain)?;
-    let (held, text) = (Held::default(), program.input.clone());
-    let life = held.0.clone();
-    let mut ended = spawn_blocking(move || live(&program, &inheritance, read_by_it, written_by_it, &life));
+    let (kill_guard, input_bytes) = (Held::default(), program.input.clone());
+    let process = kill_guard.0.clone();
+    let mut ended = spawn_blocking(move || live(&program, &inheritance, child_stdin, child_output, &process));
 
-    let said = Mutex::new(Vec::new());
+    let captured = Mutex::new(Vec::new());
     let status = {
         let feed = async move {
-            // One that reads nothing is right, too.
-            let _ = input.write_all(&text).await;
+            // A program does not have to read its input.
+            let _ = input.write_all(&input_bytes).await;
         };
-        let mut talk = pin!(async { tokio::join!(feed, listen(&mut output, &said)) });
-        let (status, said_all) = tokio::select! {
+        let mut exchange = pin!(async { tokio::join!(feed, listen(&mut output, &captured)) });
+        let (status, output_complete) = tokio::select! {
             biased;
             status = &mut ended => (status, false),
-            _ = &mut talk => ((&mut ended).await, true),
+            _ = &mut exchange => ((&mut ended).await, true),
         };
-        if !said_all {
-            let _ = timeout(LAST_WORDS, talk).await;
+        if !output_complete {
+            let _ = timeout(LAST_WORDS, exchange).await;
         }
         status
     };
     let status = status.map_err(plain)??;
-    let why = || format!("{status}{}", last_line(&lock(&said)));
+    let why = || format!("{status}{}", last_line(&lock(&captured)));
     match status.code() {
         Some(0) => Ok(Ok(())),
         Some(_) => Ok(Err(why())),
@@ -112,47 +114,49 @@ fn plain(error: impl Display) -> String {
     error.to_string()
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The end of what it prints.
-async fn listen(output: &mut Receiver, said: &Mutex<Vec<u8>>) {
+/// Reads the program's output, keeping the last [`OUTPUT_MAX`] bytes.
+async fn listen(output: &mut Receiver, captured: &Mutex<Vec<u8>>) {
     let mut part = [0; OUTPUT_MAX];
     while let Ok(length @ 1..) = output.read(&mut part).await {
-        let mut said = lock(said);
-        said.extend_from_slice(&part[..length]);
-        let surplus = said.len().saturating_sub(OUTPUT_MAX);
-        said.drain(..surplus);
+        let mut captured = lock(captured);
+        captured.extend_from_slice(&part[..length]);
+        let surplus = captured.len().saturating_sub(OUTPUT_MAX);
+        captured.drain(..surplus);
     }
 }
 
-fn last_line(said: &[u8]) -> String {
-    let text = String::from_utf8_lossy(said);
+fn last_line(output: &[u8]) -> String {
+    let text = String::from_utf8_lossy(output);
     let Some(line) = text.lines().rev().find(|line| !line.trim().is_empty()) else { return String::new() };
     // Programs such as curl quote the URL that failed, with its token.
     let line: String = hide_urls(line.trim()).chars().filter(|c| !c.is_control()).take(LINE_MAX).collect();
     format!(": {line}")
 }
 
-/// A program from its start to its end, as whoever waits for it and whoever may end it know it.
+/// The state of a running program, shared between the thread that waits for it and the guard that may kill
+/// it.
 #[derive(Default)]
 struct Life {
-    /// Its process group, until its end was noted: nobody else has the number as long.
+    /// The program's process group. It is cleared before the program is reaped, after which the id could be
+    /// reused.
     group: Option<Pid>,
-    /// Nobody waits for it any more.
+    /// Whether the caller has stopped waiting.
     unwanted: bool,
 }
 
-/// Ends the program when it is dropped.
+/// Kills the program when it is dropped.
 #[derive(Default)]
 struct Held(Arc<Mutex<Life>>);
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let mut life = lock(&self.0);
-        life.unwanted = true;
-        end(life.group);
+        let mut process = lock(&self.0);
+        process.unwanted = true;
+        end(process.group);
     }
 }
 
@@ -162,15 +166,16 @@ fn end(group: Option<Pid>) {
     }
 }
 
-/// On a thread of its own: a program on a disk that hangs does not even start.
+/// Starts the program and waits for it. This needs its own thread, because even starting a program can block
+/// on a hung disk.
 fn live(
     program: &Program,
     inheritance: &Inheritance,
     input: PipeReader,
     output: PipeWriter,
-    life: &Mutex<Life>,
+    process: &Mutex<Life>,
 ) -> Result<ExitStatus, String> {
-    let cannot = |error| format!("{} cannot be run: {error}", program.path.display());
+    let run_error = |error| format!("{} cannot be run: {error}", program.path.display());
     let mut command = Command::new(&program.path);
     match inheritance {
         Inheritance::Minimal => {
@@ -188,24 +193,24 @@ fn live(
         .envs(program.environment.iter().map(|(name, value)| (name, value)))
         .process_group(0)
         .stdin(input)
-        .stdout(output.try_clone().map_err(cannot)?)
+        .stdout(output.try_clone().map_err(run_error)?)
         .stderr(output);
-    let mut child = command.spawn().map_err(cannot)?;
-    // Its ends of the pipes are held by it alone from here on.
+    let mut child = command.spawn().map_err(run_error)?;
+    // Close this process's copies of the child's pipe ends.
     drop(command);
     let pid = Pid::from_child(&child);
     {
-        let mut life = lock(life);
-        life.group = Some(pid);
-        if life.unwanted {
-            end(life.group);
+        let mut process = lock(process);
+        process.group = Some(pid);
+        if process.unwanted {
+            end(process.group);
         }
     }
-    // Its number stays its own until `wait`.
+    // Wait without reaping, so that the process id cannot be reused while the guard may still kill it.
     let _ = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
-    let mut life = lock(life);
-    life.group = None;
-    child.wait().map_err(cannot)
+    let mut process = lock(process);
+    process.group = None;
+    child.wait().map_err(run_error)
 }
 
 #[cfg(test)]
@@ -221,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_told_by_arguments_environment_and_input() {
+    async fn a_program_gets_its_arguments_environment_and_input() {
         let all = r#"test "$1" = "\$(x) 'y'" && test "$GIVEN" = "a b" && test $(wc -c) = 200000 && test -z "$CARGO""#;
         assert_eq!(run(shell(all)).await, Ok(()));
         assert_eq!(run(shell("exit 0")).await, Ok(()));
@@ -232,14 +237,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_it_leaves_running_is_not_waited_for() {
+    async fn background_processes_are_not_awaited() {
         let began = Instant::now();
         assert_eq!(run(shell("sleep 20 & exit 0")).await, Ok(()));
         assert!(began.elapsed() < Duration::from_secs(10));
     }
 
     #[tokio::test]
-    async fn dropped_it_ends_with_all_that_it_started() {
+    async fn dropping_the_future_kills_the_process_group() {
         let folder = tempfile::tempdir().unwrap();
         let (begun, pid) = (folder.path().join("begun"), folder.path().join("pid"));
         let script = format!("sleep 1000 & echo $! > {}; touch {}; wait", pid.display(), begun.display());
@@ -249,7 +254,7 @@ mod tests {
             }
         };
         tokio::select! {
-            end = run(shell(&script)) => panic!("it ended: {end:?}"),
+            end = run(shell(&script)) => panic!("the program exited early: {end:?}"),
             () = begins => {}
         }
         let pid: i32 = std::fs::read_to_string(pid).unwrap().trim().parse().unwrap();
@@ -259,7 +264,7 @@ mod tests {
         };
         let deadline = Instant::now() + Duration::from_secs(10);
         while lives() {
-            assert!(Instant::now() < deadline, "it lives on");
+            assert!(Instant::now() < deadline, "the background process is still running");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

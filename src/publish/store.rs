@@ -1,6 +1,6 @@
-//! The primaries of clusters as keys of etcd or Consul, in orchestrator's layout: `mysql/master/ALIAS` is HOST:PORT, and below it
-//! `hostname`, `port`, `ipv4` and `ipv6`. `epoch` beside them says by which change of the primary they were written: whoever knows
-//! an older one writes nothing.
+//! Publishes each cluster's primary to etcd or Consul, in orchestrator's layout. `mysql/master/ALIAS` holds
+//! `HOST:PORT`, with the subkeys `hostname`, `port`, `ipv4` and `ipv6`. An extra subkey `epoch` holds the
+//! primary epoch, so that a node with an outdated view does not overwrite a newer primary.
 
 mod consul;
 mod etcd;
@@ -22,12 +22,12 @@ use crate::{
 
 /// The default time that one endpoint gets for a request before the next one is tried.
 pub const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Times that a write is tried which somebody else comes before.
+/// How many times a write is tried when it conflicts with a concurrent one.
 const TRIES: usize = 3;
-/// For so long a host's addresses are looked up; the keys are written without them, too.
+/// The timeout for resolving the primary's host name. If it expires, `ipv4` and `ipv6` are written empty.
 const LOOK_UP: Duration = Duration::from_secs(2);
 
-/// What kind it is.
+/// The type of key-value store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// etcd 3.4 or later, by its JSON gateway.
@@ -36,28 +36,27 @@ pub enum Kind {
     Consul,
 }
 
-/// One store.
+/// The configuration of a key-value store.
 #[derive(Debug, Clone)]
 pub struct Store {
-    /// Its kind.
     pub kind: Kind,
-    /// Where its members are; the first that answers is asked.
+    /// The URLs of its endpoints. They are tried in turn until one responds.
     pub urls: Vec<String>,
-    /// Before each key.
+    /// The prefix of every key.
     pub prefix: String,
-    /// File whose first line is NAME:PASSWORD for etcd, a token for Consul.
+    /// A file whose first line is `NAME:PASSWORD` for etcd, or a token for Consul.
     pub login: Option<PathBuf>,
-    /// Whose certificates are believed.
+    /// The CA file with which the store's certificates are verified.
     pub ca: Option<PathBuf>,
 }
 
 /// Keys with their values.
 type Pairs = BTreeMap<String, String>;
 
-/// Keys as they are there, each with what a store counts its changes by.
+/// The keys in the store, each with its value and its modification revision.
 type Kept = BTreeMap<String, (String, u64)>;
 
-/// The reason why an endpoint did not do what was asked.
+/// The reason why a request to an endpoint failed.
 enum Fault {
     /// The store rejects the credentials or their permissions. The other endpoints would do the same.
     Denied(String),
@@ -118,7 +117,7 @@ impl StoreClient {
         }
     }
 
-    /// Corrects the keys of a cluster, and returns whether anything was written.
+    /// Updates a cluster's keys if they are out of date, and returns whether anything was written.
     pub async fn keep(&self, primary: &Primary) -> Result<bool, String> {
         let wanted = self.store.wanted(primary).await;
         let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
@@ -133,7 +132,8 @@ impl StoreClient {
                 Err(Fault::Denied(why)) => {
                     let root = self.store.root(primary);
                     return Err(format!(
-                        "permission denied for `{root}`; check `login_file` and its rights: {why}"
+                        "permission denied for `{root}`; check `login_file` and that user's \
+                         permissions: {why}"
                     ));
                 }
                 Err(Fault::Other(why)) => failures.insert(index, why),
@@ -145,11 +145,11 @@ impl StoreClient {
     async fn keep_at(&self, endpoint: &Endpoint, primary: &Primary, wanted: &Pairs) -> Result<bool, Fault> {
         let root = self.store.root(primary);
         for _ in 0..TRIES {
-            let kept = match self.store.kind {
+            let stored = match self.store.kind {
                 Kind::Etcd => etcd::read(self, endpoint, &root).await?,
                 Kind::Consul => consul::read(self, endpoint, &root).await?,
             };
-            let Some(revision) = behind(&kept, wanted, &root, primary) else { return Ok(false) };
+            let Some(revision) = behind(&stored, wanted, &root, primary) else { return Ok(false) };
             let written = match self.store.kind {
                 Kind::Etcd => etcd::write(self, endpoint, wanted, &epoch_key(&root), revision).await?,
                 Kind::Consul => consul::write(self, endpoint, wanted, &epoch_key(&root), revision).await?,
@@ -158,7 +158,7 @@ impl StoreClient {
                 return Ok(true);
             }
         }
-        Err(format!("another program writes `{root}` at the same time").into())
+        Err(format!("another program keeps changing `{root}` at the same time").into())
     }
 
     async fn send(
@@ -190,18 +190,18 @@ impl Endpoint {
     }
 
     /// Classifies an error response. `credential` is the token or password that was sent.
-    fn fault(&self, answer: &Answer, credential: &str) -> Fault {
+    fn fault(&self, response: &Answer, credential: &str) -> Fault {
         let mut secrets = Secrets::default();
         secrets.add_url(&self.url);
         secrets.add(credential);
-        let why = format!("{}: {}", self.name(), answer.describe(&secrets));
+        let why = format!("{}: {}", self.name(), response.describe(&secrets));
         // Consul reports a denied transaction as 409, and etcd a missing or wrong login as 400.
-        let body = String::from_utf8_lossy(&answer.body).to_lowercase();
+        let body = String::from_utf8_lossy(&response.body).to_lowercase();
         let names_denial =
             ["permission denied", "acl not found", "authentication failed", "user name is empty"]
                 .iter()
                 .any(|text| body.contains(text));
-        match names_denial || matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+        match names_denial || matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             true => Fault::Denied(why),
             false => Fault::Other(why),
         }
@@ -209,7 +209,7 @@ impl Endpoint {
 }
 
 impl Store {
-    /// Corrects the keys of a cluster over new connections, and returns whether anything was written.
+    /// Updates a cluster's keys over new connections, and returns whether anything was written.
     pub async fn keep(&self, primary: &Primary) -> Result<bool, String> {
         StoreClient::new(self.clone(), None, ENDPOINT_TIMEOUT).keep(primary).await
     }
@@ -247,19 +247,22 @@ fn epoch_key(root: &str) -> String {
     format!("{root}/epoch")
 }
 
-/// The cluster's id with its epoch: a cluster that was forgotten and found again counts anew.
+/// Returns the value of the `epoch` key. It includes the cluster's id, because a cluster that is forgotten
+/// and discovered again restarts its epochs.
 fn mark(primary: &Primary) -> String {
     format!("{} {}", primary.id, primary.epoch)
 }
 
-/// Where the keys are not as they should be, and nobody knows a newer primary: the revision of the epoch that was seen.
-fn behind(kept: &Kept, wanted: &Pairs, root: &str, primary: &Primary) -> Option<u64> {
-    let epoch = kept.get(&epoch_key(root));
-    let newer = epoch.and_then(|(mark, _)| mark.rsplit_once(' ')).is_some_and(|(id, epoch)| {
+/// Returns the revision of the `epoch` key (0 if it is missing) if the keys need to be written. Returns
+/// `None` if they are correct, or if the store has a newer epoch.
+fn behind(stored: &Kept, wanted: &Pairs, root: &str, primary: &Primary) -> Option<u64> {
+    let epoch = stored.get(&epoch_key(root));
+    let newer = epoch.and_then(|(value_text, _)| value_text.rsplit_once(' ')).is_some_and(|(id, epoch)| {
         id == primary.id && epoch.parse::<u64>().is_ok_and(|epoch| epoch > primary.epoch)
     });
-    let right = wanted.iter().all(|(key, value)| kept.get(key).is_some_and(|(kept, _)| kept == value));
-    (!newer && !right).then(|| epoch.map_or(0, |(_, revision)| *revision))
+    let is_current =
+        wanted.iter().all(|(key, value)| stored.get(key).is_some_and(|(stored, _)| stored == value));
+    (!newer && !is_current).then(|| epoch.map_or(0, |(_, revision)| *revision))
 }
 
 #[cfg(test)]
@@ -272,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_who_knows_the_newest_primary_writes() {
+    async fn a_newer_epoch_is_never_overwritten() {
         let store =
             Store { kind: Kind::Etcd, urls: vec![], prefix: "mysql/master/".into(), login: None, ca: None };
         let wanted = store.wanted(&primary(3)).await;
@@ -295,10 +298,10 @@ mod tests {
         assert_eq!(behind(&Kept::new(), &wanted, &root, &primary(3)), Some(0));
         assert_eq!(kept("c-1 3", "127.0.0.1:3306"), None);
         assert_eq!(kept("c-1 2", "10.0.0.1:3306"), Some(9));
-        // Somebody else changed it.
+        // Another program changed the address.
         assert_eq!(kept("c-1 3", "10.0.0.1:3306"), Some(9));
         assert_eq!(kept("c-1 4", "10.0.0.1:3306"), None);
-        // Of the cluster before this one.
+        // The epoch belongs to an earlier cluster with the same alias.
         assert_eq!(kept("c-0 4", "10.0.0.1:3306"), Some(9));
     }
 }

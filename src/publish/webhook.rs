@@ -1,4 +1,4 @@
-//! Whoever is told by HTTP: a chat, a pager, a program of one's own.
+//! Sends events to HTTP endpoints, such as a chat service or a pager.
 
 use std::path::PathBuf;
 
@@ -10,18 +10,16 @@ use sha2::Sha256;
 use super::{DeliveryError, first_line, read_login, read_secret};
 use crate::wire::http::{ANSWER_MAX, Ask, HttpClient, Response, Secrets, parse_headers};
 
-/// One message.
+/// One webhook request.
 #[derive(Debug, Clone, Default)]
 pub struct Message {
-    /// Where to.
     pub url: String,
-    /// Name of the event: the same whenever it is told again.
+    /// The idempotency key. It stays the same when the event is delivered again.
     pub key: String,
-    /// What is sent.
     pub body: Vec<u8>,
-    /// File whose first line signs it.
+    /// A file whose first line is the key with which the body is signed.
     pub secret: Option<PathBuf>,
-    /// Whose certificates are believed.
+    /// The CA file with which the receiver's certificate is verified.
     pub ca: Option<PathBuf>,
 }
 
@@ -96,9 +94,9 @@ fn is_permanent(status: StatusCode) -> bool {
     (status.is_client_error() || status.is_redirection()) && !is_transient
 }
 
-/// As GitHub signs its own: many programs know how to check it.
+/// Signs a body the way GitHub signs its webhooks, which many receivers can verify.
 fn signature(secret: &[u8], body: &[u8]) -> String {
-    let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("a key of any length will do");
+    let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC accepts a key of any length");
     mac.update(body);
     let sum: String = mac.finalize().into_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
     format!("sha256={sum}")
@@ -110,7 +108,7 @@ mod tests {
 
     /// `printf 'Hello, World!' | openssl dgst -sha256 -hmac "It's a Secret to Everybody"`.
     #[test]
-    fn it_is_signed_as_openssl_does_it() {
+    fn the_signature_matches_openssl() {
         let signed = signature(b"It's a Secret to Everybody", b"Hello, World!");
         assert_eq!(signed, "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17");
     }

@@ -1,4 +1,5 @@
-//! Consul's key-value store by its HTTP API: `/v1/kv` to read, `/v1/txn` to write all keys of a cluster at once.
+//! A client for Consul's key-value store: `/v1/kv` reads, and `/v1/txn` writes all keys of a cluster
+//! atomically.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use reqwest::{Method, StatusCode};
@@ -7,25 +8,26 @@ use serde_json::{Value, json};
 use super::{Endpoint, Fault, Kept, Pairs, StoreClient};
 use crate::{publish::read_first_line, wire::http::Answer};
 
-/// All keys that begin so.
+/// Reads all keys with the prefix `root`.
 pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<Kept, Fault> {
     let path = format!("kv/{}?recurse=true", in_path(root));
-    let is_missing = |answer: &Answer| answer.status == StatusCode::NOT_FOUND;
+    let is_missing = |response: &Answer| response.status == StatusCode::NOT_FOUND;
     let Some(body) = call(client, endpoint, Method::GET, &path, vec![], is_missing).await? else {
         return Ok(Kept::new());
     };
     let all: Vec<Value> = serde_json::from_slice(&body)
         .map_err(|_| format!("{}: the response is not a list of keys", endpoint.name()))?;
-    let one = |kept: &Value| {
-        // An empty value is null.
-        let value = kept["Value"].as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
+    let parse_entry = |entry: &Value| {
+        // Consul returns an empty value as null.
+        let value = entry["Value"].as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
         let value = String::from_utf8(value.unwrap_or_default()).ok()?;
-        Some((kept["Key"].as_str()?.to_owned(), (value, kept["ModifyIndex"].as_u64()?)))
+        Some((entry["Key"].as_str()?.to_owned(), (value, entry["ModifyIndex"].as_u64()?)))
     };
-    Ok(all.iter().filter_map(one).collect())
+    Ok(all.iter().filter_map(parse_entry).collect())
 }
 
-/// Writes all of them at once, unless the key `guard` is no longer as it was; 0: it did not exist.
+/// Writes all pairs atomically if the key `guard` still has `revision` (0: it does not exist). Returns
+/// whether it wrote them.
 pub async fn write(
     client: &StoreClient,
     endpoint: &Endpoint,
@@ -64,17 +66,17 @@ async fn call(
         None => None,
     };
     let headers = token.iter().map(|token| ("x-consul-token".to_owned(), token.clone())).collect();
-    let answer = client.send(endpoint, method, &format!("v1/{path}"), headers, body).await?;
-    if answer.status.is_success() {
-        Ok(Some(answer.body))
-    } else if is_expected(&answer) {
+    let response = client.send(endpoint, method, &format!("v1/{path}"), headers, body).await?;
+    if response.status.is_success() {
+        Ok(Some(response.body))
+    } else if is_expected(&response) {
         Ok(None)
     } else {
-        Err(endpoint.fault(&answer, token.as_deref().unwrap_or_default()))
+        Err(endpoint.fault(&response, token.as_deref().unwrap_or_default()))
     }
 }
 
-/// A key as a path may have it.
+/// Percent-encodes a key for use in a URL path.
 fn in_path(key: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
     let one = |byte: u8| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };

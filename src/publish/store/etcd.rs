@@ -1,4 +1,5 @@
-//! etcd by its JSON gateway (`/v3/...`): keys and values in base64, numbers as texts.
+//! A client for etcd's JSON gateway (`/v3/...`), which encodes keys and values in base64 and numbers as
+//! strings.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use reqwest::{Method, StatusCode};
@@ -21,23 +22,25 @@ fn plain(value: &Value) -> Option<String> {
     String::from_utf8(BASE64_STANDARD.decode(value.as_str()?).ok()?).ok()
 }
 
-/// All keys that begin so.
+/// Reads all keys with the prefix `root`.
 pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<Kept, Fault> {
-    // The end of the range: the next text that does not begin so. A name ends with no byte 255.
+    // The range ends at the first key without this prefix. UTF-8 has no byte 255, so the increment cannot
+    // overflow.
     let mut end = root.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
     let range = json!({"key": coded(root), "range_end": BASE64_STANDARD.encode(end)});
-    let answer = call(client, endpoint, "kv/range", range).await?;
-    let one = |kept: &Value| {
-        let revision = kept["mod_revision"].as_str()?.parse().ok()?;
-        Some((plain(&kept["key"])?, (plain(&kept["value"]).unwrap_or_default(), revision)))
+    let response = call(client, endpoint, "kv/range", range).await?;
+    let parse_entry = |entry: &Value| {
+        let revision = entry["mod_revision"].as_str()?.parse().ok()?;
+        Some((plain(&entry["key"])?, (plain(&entry["value"]).unwrap_or_default(), revision)))
     };
-    Ok(answer["kvs"].as_array().into_iter().flatten().filter_map(one).collect())
+    Ok(response["kvs"].as_array().into_iter().flatten().filter_map(parse_entry).collect())
 }
 
-/// Writes all of them at once, unless the key `guard` is no longer as it was; 0: it did not exist.
+/// Writes all pairs atomically if the key `guard` still has `revision` (0: it does not exist). Returns
+/// whether it wrote them.
 pub async fn write(
     client: &StoreClient,
     endpoint: &Endpoint,
@@ -51,25 +54,25 @@ pub async fn write(
         "key": coded(guard), "target": "MOD", "result": "EQUAL", "mod_revision": revision.to_string(),
     });
     let puts: Vec<Value> = pairs.iter().map(put).collect();
-    let answer = call(client, endpoint, "kv/txn", json!({"compare": [same], "success": puts})).await?;
-    Ok(answer["succeeded"] == json!(true))
+    let response = call(client, endpoint, "kv/txn", json!({"compare": [same], "success": puts})).await?;
+    Ok(response["succeeded"] == json!(true))
 }
 
 async fn call(client: &StoreClient, endpoint: &Endpoint, path: &str, body: Value) -> Result<Value, Fault> {
     let mut token = current_token(client, endpoint, None).await?;
-    let mut answer = post(client, endpoint, path, &body, token.as_deref()).await?;
-    if token.is_some() && has_expired(&answer) {
+    let mut response = post(client, endpoint, path, &body, token.as_deref()).await?;
+    if token.is_some() && has_expired(&response) {
         token = current_token(client, endpoint, token.as_deref()).await?;
-        answer = post(client, endpoint, path, &body, token.as_deref()).await?;
+        response = post(client, endpoint, path, &body, token.as_deref()).await?;
     }
-    parse(endpoint, &answer, token.as_deref().unwrap_or_default())
+    parse(endpoint, &response, token.as_deref().unwrap_or_default())
 }
 
 /// Returns whether the token has expired, or predates a change of etcd's users and roles.
-fn has_expired(answer: &Answer) -> bool {
-    let body = String::from_utf8_lossy(&answer.body);
-    answer.status == StatusCode::UNAUTHORIZED
-        || !answer.status.is_success()
+fn has_expired(response: &Answer) -> bool {
+    let body = String::from_utf8_lossy(&response.body);
+    response.status == StatusCode::UNAUTHORIZED
+        || !response.status.is_success()
             && (body.contains("invalid auth token") || body.contains("revision of auth store is old"))
 }
 
@@ -88,10 +91,10 @@ async fn current_token(
         return Ok(Some(known.token.clone()));
     }
     let (name, password) = &login;
-    let answer =
+    let response =
         post(client, endpoint, "auth/authenticate", &json!({"name": name, "password": password}), None)
             .await?;
-    let token = parse(endpoint, &answer, password)?["token"].as_str().unwrap_or_default().to_owned();
+    let token = parse(endpoint, &response, password)?["token"].as_str().unwrap_or_default().to_owned();
     *session = Some(Session { login, token: token.clone() });
     Ok(Some(token))
 }
@@ -107,10 +110,10 @@ async fn post(
     client.send(endpoint, Method::POST, &format!("v3/{path}"), headers, body.to_string().into_bytes()).await
 }
 
-fn parse(endpoint: &Endpoint, answer: &Answer, credential: &str) -> Result<Value, Fault> {
-    if !answer.status.is_success() {
-        return Err(endpoint.fault(answer, credential));
+fn parse(endpoint: &Endpoint, response: &Answer, credential: &str) -> Result<Value, Fault> {
+    if !response.status.is_success() {
+        return Err(endpoint.fault(response, credential));
     }
-    Ok(serde_json::from_slice(&answer.body)
+    Ok(serde_json::from_slice(&response.body)
         .map_err(|error| format!("{}: the response is not JSON: {error}", endpoint.name()))?)
 }
