@@ -105,6 +105,14 @@ impl Raft {
         Some((index, hash))
     }
 
+    /// Returns [`Self::state_hash`], or `None` while the group may contain older nodes that compute the hash
+    /// differently.
+    pub async fn comparable_state_hash(&self) -> Option<(u64, String)> {
+        let (image, last, _) = self.applied_image();
+        let index = last.filter(|_| image.state.has_comparable_hash())?.index();
+        Some((index, runtime::long(move || image.state.hash()).await.ok()?))
+    }
+
     /// Waits for a response from openraft's core loop. Returns `false` if the loop has stopped.
     pub async fn answers(&self) -> bool {
         // Use a separate task: if the caller abandoned this call, openraft could panic on later calls.
