@@ -5,7 +5,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::SystemTime,
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -14,6 +14,10 @@ use tokio_rustls::rustls::{
     RootCertStore, ServerConfig,
     crypto::ring,
     server::{WebPkiClientVerifier, danger::ClientCertVerifier},
+};
+use x509_cert::{
+    der::{AnyRef, Decode as _, Encode as _, Tagged as _},
+    time::Time,
 };
 
 use super::pem;
@@ -105,14 +109,18 @@ pub fn ordered(pem: Vec<u8>) -> Vec<u8> {
 }
 
 fn in_order(saved: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>> {
-    let names: Option<Vec<(&[u8], &[u8])>> = saved.iter().map(|certificate| names(certificate)).collect();
-    let Some(names) = names else { return saved };
-    let issues_none = |n: &usize| (0..names.len()).all(|other| other == *n || names[other].0 != names[*n].1);
-    let mut leaves = (0..names.len()).filter(issues_none);
+    let fields: Option<Vec<_>> =
+        saved.iter().map(|certificate| CertificateFields::parse(certificate)).collect();
+    let Some(fields) = fields else { return saved };
+    let issues_none =
+        |n: &usize| (0..fields.len()).all(|other| other == *n || fields[other].issuer != fields[*n].subject);
+    let mut leaves = (0..fields.len()).filter(issues_none);
     // Without exactly one leaf (a bundle of unrelated CAs, for example), there is no chain to order.
     let (Some(mut next), None) = (leaves.next(), leaves.next()) else { return saved };
     let mut order = vec![next];
-    while let Some(issuer) = (0..names.len()).find(|n| !order.contains(n) && names[*n].1 == names[next].0) {
+    while let Some(issuer) =
+        (0..fields.len()).find(|n| !order.contains(n) && fields[*n].subject == fields[next].issuer)
+    {
         order.push(issuer);
         next = issuer;
     }
@@ -122,109 +130,136 @@ fn in_order(saved: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>>
     }
 }
 
-/// Issuer and subject (RFC 5280, 4.1).
-fn names(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (issuer, rest) = from_issuer(certificate)?;
-    let subject = value(value(rest)?.2)?;
-    Some((issuer, subject.1))
-}
-
 /// Returns the earliest expiry of the certificates, after which the chain is no longer trusted.
 pub fn first_end(chain: &[CertificateDer<'_>]) -> Option<SystemTime> {
-    chain.iter().filter_map(|certificate| end(certificate)).min()
+    chain.iter().filter_map(|certificate| CertificateFields::parse(certificate)?.not_after()).min()
 }
 
-/// `notAfter` of one certificate (RFC 5280, 4.1): the verifier tells that of the first one only.
-fn end(certificate: &[u8]) -> Option<SystemTime> {
-    let (_, rest) = from_issuer(certificate)?;
-    let (tag, time, _) = value(value(inside(rest)?)?.2)?;
-    instant(tag, time)
+/// The fields of a certificate (RFC 5280, 4.1) that are needed to order a chain and find its expiry.
+///
+/// Decoding a whole [`x509_cert::Certificate`] would also check the other fields, and reject certificates that
+/// the TLS library accepts, such as those with an overlong serial number.
+struct CertificateFields<'a> {
+    issuer: AnyRef<'a>,
+    validity: AnyRef<'a>,
+    subject: AnyRef<'a>,
 }
 
-/// The issuer of a certificate, and what follows it: validity, subject, ...
-fn from_issuer(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
-    const VERSION: u8 = 0xa0;
-    let mut rest = inside(inside(certificate)?)?;
-    if rest.first() == Some(&VERSION) {
-        rest = value(rest)?.2;
-    }
-    // Serial number, algorithm.
-    for _ in 0..2 {
-        rest = value(rest)?.2;
-    }
-    let (_, issuer, rest) = value(rest)?;
-    Some((issuer, rest))
-}
-
-/// What a sequence holds.
-fn inside(bytes: &[u8]) -> Option<&[u8]> {
-    const SEQUENCE: u8 = 0x30;
-    value(bytes).filter(|(tag, ..)| *tag == SEQUENCE).map(|(_, content, _)| content)
-}
-
-/// Tag and content of the first value, and what follows it.
-fn value(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&[tag, short], rest) = bytes.split_first_chunk()?;
-    let (length, rest) = match short {
-        0..0x80 => (usize::from(short), rest),
-        _ => {
-            let (long, rest) =
-                rest.split_at_checked(usize::from(short & 0x7f)).filter(|(l, _)| l.len() <= 4)?;
-            (long.iter().fold(0, |length, byte| length << 8 | usize::from(*byte)), rest)
+impl<'a> CertificateFields<'a> {
+    fn parse(der: &'a [u8]) -> Option<Self> {
+        let tbs_certificate: Vec<AnyRef<'a>> =
+            Vec::<AnyRef<'a>>::from_der(der).ok()?.first()?.decode_as().ok()?;
+        // A version 1 certificate omits the version field.
+        let has_version = tbs_certificate.first()?.tag().is_context_specific();
+        match tbs_certificate[usize::from(has_version)..] {
+            [_serial, _algorithm, issuer, validity, subject, ..] => Some(Self { issuer, validity, subject }),
+            _ => None,
         }
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((tag, content, rest))
-}
+    }
 
-/// `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ`.
-fn instant(tag: u8, text: &[u8]) -> Option<SystemTime> {
-    const SHORT: u8 = 0x17;
-    let digits = std::str::from_utf8(text).ok()?.strip_suffix('Z')?;
-    let (year, rest) = digits.split_at_checked(if tag == SHORT { 2 } else { 4 })?;
-    let part = |place: usize| rest.get(place * 2..place * 2 + 2)?.parse::<u64>().ok();
-    let year = match (tag, year.parse::<u64>().ok()?) {
-        (SHORT, year) if year < 50 => 2_000 + year,
-        (SHORT, year) => 1_900 + year,
-        (_, year) => year,
-    };
-    let (month, day) = (part(0)?, part(1)?);
-    let seconds = days(year, month, day)? * 86_400 + part(2)? * 3_600 + part(3)? * 60 + part(4)?;
-    UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
-}
-
-/// Days since 1970.
-fn days(year: u64, month: u64, day: u64) -> Option<u64> {
-    const BEFORE: [u64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
-    let leaps = |year: u64| year / 4 - year / 100 + year / 400;
-    let leap_day = u64::from(month > 2 && leaps(year) > leaps(year - 1));
-    let in_year =
-        BEFORE.get(usize::try_from(month.checked_sub(1)?).ok()?)? + leap_day + day.checked_sub(1)?;
-    Some(year.checked_sub(1970)? * 365 + leaps(year - 1) - leaps(1969) + in_year)
+    fn not_after(&self) -> Option<SystemTime> {
+        let times: Vec<AnyRef<'a>> = self.validity.decode_as().ok()?;
+        Some(Time::from_der(&times.get(1)?.to_der().ok()?).ok()?.to_system_time())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use rcgen::{CertificateParams, CustomExtension, DnType, Issuer, KeyPair, SerialNumber, date_time_ymd};
 
     use super::*;
 
-    fn certificate(year: i32, month: u8, day: u8) -> CertificateDer<'static> {
-        let mut params = CertificateParams::new(vec!["db1".to_owned()]).expect("params");
+    /// A version 1 certificate with a 20-byte serial number whose top bit is set, from `openssl x509 -req`.
+    const OPENSSL_V1: &str = "\
+-----BEGIN CERTIFICATE-----
+MIIBFzCBvgIVAP8CAwQFBgcICQoLDA0ODxAREhMUMAoGCCqGSM49BAMCMA4xDDAK
+BgNVBAMMA2RiMTAeFw0yNjEyMjYxNDUzMzJaFw0zNjEyMjMxNDUzMzJaMA4xDDAK
+BgNVBAMMA2RiMTBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABAmi377OY2Dfou+W
+HzVyBxm9TN9a0ggv4iV8kUTR9e0uA2wwlvhqQwmEqmn8ip52yviPGoQmzx5ZKLdR
+jwd8Vy0wCgYIKoZIzj0EAwIDSAAwRQIgOfrDfMv7zuL+AsEqvVMdJgeXv1Bi7asG
+6IYNn4I2LeQCIQCHcf0wXL0/n7jSY4eXaf+4wVxctBNuBaom/N0Gyf903g==
+-----END CERTIFICATE-----
+";
+
+    fn params(name: &str, (year, month, day): (i32, u8, u8)) -> CertificateParams {
+        let mut params = CertificateParams::new(vec![name.to_owned()]).expect("params");
+        params.distinguished_name.push(DnType::CommonName, name);
         params.not_before = date_time_ymd(1999, 1, 1);
         params.not_after = date_time_ymd(year, month, day);
+        params
+    }
+
+    fn self_signed(params: &CertificateParams) -> CertificateDer<'static> {
         params.self_signed(&KeyPair::generate().expect("key")).expect("signed").der().clone()
+    }
+
+    /// Returns the chain's expiry in days since 1970.
+    fn expiry_day(chain: &[CertificateDer<'_>]) -> Option<u64> {
+        Some(first_end(chain)?.duration_since(UNIX_EPOCH).expect("after 1970").as_secs() / 86_400)
     }
 
     #[test]
     fn chain_expires_with_its_earliest_certificate() {
-        let days = |end: SystemTime| end.duration_since(UNIX_EPOCH).expect("later").as_secs() / 86_400;
-        let ends = [(2033, 5, 18, 23_148), (2028, 2, 29, 21_243), (2028, 3, 1, 21_244), (2050, 1, 1, 29_220)];
-        for (year, month, day, expected) in ends {
-            assert_eq!(end(&certificate(year, month, day)).map(days), Some(expected), "{year}");
+        let until = |date| self_signed(&params("db1", date));
+        for (date, expected) in [
+            ((2033, 5, 18), 23_148),
+            ((2028, 2, 29), 21_243),
+            ((2028, 3, 1), 21_244),
+            ((2050, 1, 1), 29_220),
+            ((9999, 12, 31), 2_932_896),
+        ] {
+            assert_eq!(expiry_day(&[until(date)]), Some(expected), "{date:?}");
         }
-        let chain = [certificate(2050, 1, 1), certificate(2033, 5, 18), certificate(2051, 1, 1)];
-        assert_eq!(first_end(&chain).map(days), Some(23_148));
-        assert_eq!(end(b"0\x82\xff\xff"), None);
+        assert_eq!(expiry_day(&[(2050, 1, 1), (2033, 5, 18), (2051, 1, 1)].map(until)), Some(23_148));
+    }
+
+    #[test]
+    fn openssl_version_1_certificate_is_read() {
+        let chain = chain(OPENSSL_V1.as_bytes()).expect("PEM");
+        assert_eq!(first_end(&chain), Some(UNIX_EPOCH + Duration::from_secs(2_113_656_812)));
+    }
+
+    #[test]
+    fn unusual_values_in_other_fields_are_accepted() {
+        let edits: [fn(&mut CertificateParams); 4] = [
+            |params| params.serial_number = Some(SerialNumber::from_slice(&[0xff; 20])),
+            |params| params.serial_number = Some(SerialNumber::from_slice(&[0x7f; 32])),
+            |params| params.not_before = date_time_ymd(1960, 1, 1),
+            |params| {
+                params
+                    .custom_extensions
+                    .push(CustomExtension::from_oid_content(&[2, 25, u64::MAX], vec![5, 0]))
+            },
+        ];
+        for (case, edit) in edits.into_iter().enumerate() {
+            let mut params = params("db1", (2033, 5, 18));
+            edit(&mut params);
+            assert_eq!(expiry_day(&[self_signed(&params)]), Some(23_148), "case {case}");
+        }
+    }
+
+    #[test]
+    fn truncated_certificate_has_no_expiry() {
+        let whole = self_signed(&params("db1", (2033, 5, 18)));
+        for length in 0..whole.len() {
+            assert_eq!(first_end(&[CertificateDer::from(&whole[..length])]), None, "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn chain_is_ordered_leaf_first_and_unrelated_certificates_keep_their_order() {
+        let named = |name| params(name, (2033, 5, 18));
+        let issue = |name, issuer| {
+            let issuer = Issuer::new(named(issuer), KeyPair::generate().expect("key"));
+            named(name).signed_by(&KeyPair::generate().expect("key"), &issuer).expect("signed").der().clone()
+        };
+        let all = [issue("db1", "intermediate"), issue("intermediate", "root"), issue("root", "root")];
+        for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0]] {
+            assert_eq!(in_order(order.map(|n| all[n].clone()).to_vec()), all, "{order:?}");
+        }
+        let unrelated = vec![all[2].clone(), issue("other", "other")];
+        assert_eq!(in_order(unrelated.clone()), unrelated);
     }
 }
