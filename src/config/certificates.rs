@@ -78,10 +78,6 @@ fn check_port(
     let authorities = read(source, &ca_key, &files.ca)?;
     let chain = read(source, &cert_key, &files.cert)?;
     check_key(source, &key_key, &files.key)?;
-    // Build the listener's configuration exactly as `serve` does.
-    let all =
-        certificates::Files { ca: Some(files.ca.clone()), cert: files.cert.clone(), key: files.key.clone() };
-    let usable = all.read().map_err(|error| error.to_string()).and_then(|pems| pems.listener().map(drop));
     let cert_path = files.cert.display();
     let wrong = |what: String| source.wrong(&cert_key, format!("names {cert_path}, {what}"));
     let mut anchors = Vec::new();
@@ -95,8 +91,12 @@ fn check_port(
     }
     let Some((leaf, intermediates)) = chain.split_first() else { return Err(wrong("which is empty".into())) };
     let leaf = EndEntityCert::try_from(leaf).map_err(|error| wrong(in_words(&error, &ca_key)))?;
-    if let Err(reason) = usable {
-        return Err(match reason.contains("KeyMismatch") || reason.contains("keys may not be consistent") {
+    // Build the listener's configuration exactly as `serve` does.
+    let paths =
+        certificates::Files { ca: Some(files.ca.clone()), cert: files.cert.clone(), key: files.key.clone() };
+    let pems = paths.read().map_err(|error| wrong(format!("which cannot be used: {error}")))?;
+    if let Err(reason) = pems.server_config() {
+        return Err(match reason.is_key_mismatch() {
             true => {
                 let key = files.key.display();
                 source.wrong(

@@ -49,7 +49,10 @@ const KEYS: [(&str, &[&str]); 10] = [
         "servers",
         &["user", "password_file", "password_env", "tls", "tls_ca", "tls_check_names", "tls_cert", "tls_key"],
     ),
-    ("replication", &["user", "password_file", "password_env"]),
+    (
+        "replication",
+        &["user", "password_file", "password_env", "tls", "tls_ca", "tls_cert", "tls_key", "tls_verify"],
+    ),
     ("limits", &["client_connections", "client_streams"]),
     ("rights", &["admins", "operators", "viewers", "operators_of", "users_file", "proxy_header", "proxies"]),
     // The keys of these sections are names that the user chooses.
@@ -141,7 +144,8 @@ impl Place<'_> {
                 let what = format!("must be one of {}", allowed.join(", "));
                 ConfigError::Value { file, line, key: qualified(key), what }
             }
-            Some(key) if message.contains("is not an address") => {
+            // The file is valid TOML, so the value was rejected by its own type, such as `Address`.
+            Some(key) if self.text.parse::<toml::Table>().is_ok() => {
                 ConfigError::Value { file, line, key: qualified(key), what: format!("is wrong: {message}") }
             }
             _ => ConfigError::Syntax { file, line, what: message.lines().collect::<Vec<_>>().join(", ") },
@@ -165,15 +169,19 @@ fn key_of(line: &str) -> Option<&str> {
 /// Rewords a message such as `invalid type: string "5", expected u64` so that it omits the value.
 fn typed(message: &str) -> String {
     let expected = message.rsplit_once("expected ").map_or(message, |(_, expected)| expected);
-    let found =
-        message.split(": ").nth(1).and_then(|rest| rest.split([' ', ',']).next()).unwrap_or("something else");
+    let found = message
+        .split(": ")
+        .nth(1)
+        .and_then(|rest| rest.split([' ', ',']).next())
+        .unwrap_or("value of another type");
     let expected = match expected {
         "u64" | "u32" | "u16" | "usize" => "a whole number",
         "path string" | "a string" => "a quoted string",
         "a boolean" => "true or false",
         other => other,
     };
-    format!("must be {expected}, not a {found}")
+    let article = if found.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };
+    format!("must be {expected}, not {article} {found}")
 }
 
 /// Returns a hint for an unknown key: a likely correction, or the keys that the section allows.

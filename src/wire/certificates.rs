@@ -11,9 +11,9 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use tokio_rustls::rustls::{
-    RootCertStore, ServerConfig,
+    self, RootCertStore, ServerConfig,
     crypto::ring,
-    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::{VerifierBuilderError, WebPkiClientVerifier},
 };
 use x509_cert::{
     der::{AnyRef, Decode as _, Encode as _, Tagged as _},
@@ -44,6 +44,26 @@ pub struct Pems {
     pub key: Vec<u8>,
 }
 
+/// Failure to build a listener's TLS configuration.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServerConfigError {
+    #[error("{0}")]
+    Chain(String),
+    #[error(transparent)]
+    Ca(#[from] VerifierBuilderError),
+    #[error(transparent)]
+    Key(#[from] rustls_pki_types::pem::Error),
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+}
+
+impl ServerConfigError {
+    /// Returns whether the private key belongs to a different certificate.
+    pub(crate) fn is_key_mismatch(&self) -> bool {
+        matches!(self, Self::Tls(rustls::Error::InconsistentKeys(_)))
+    }
+}
+
 impl Files {
     /// Reads all the files. An error names the file.
     pub fn read(&self) -> io::Result<Pems> {
@@ -60,24 +80,26 @@ impl Files {
 impl Pems {
     /// Builds the listener's TLS configuration.
     pub fn listener(&self) -> Result<Arc<ServerConfig>, String> {
+        self.server_config().map_err(|error| error.to_string())
+    }
+
+    /// Builds the listener's TLS configuration, with an error that callers can match on.
+    pub(crate) fn server_config(&self) -> Result<Arc<ServerConfig>, ServerConfigError> {
         let provider = Arc::new(ring::default_provider());
-        let message = |error: &dyn std::fmt::Display| error.to_string();
-        let builder = ServerConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| message(&error))?;
+        let builder =
+            ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
         let builder = match &self.ca {
             None => builder.with_no_client_auth(),
             Some(ca) => {
                 let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(chain(ca)?);
-                let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build();
-                let verifier: Arc<dyn ClientCertVerifier> = verifier.map_err(|error| message(&error))?;
+                roots.add_parsable_certificates(chain(ca).map_err(ServerConfigError::Chain)?);
+                let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?;
                 builder.with_client_cert_verifier(verifier)
             }
         };
-        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| message(&error))?;
+        let key = PrivateKeyDer::from_pem_slice(&self.key)?;
         let mut config =
-            builder.with_single_cert(chain(&self.cert)?, key).map_err(|error| message(&error))?;
+            builder.with_single_cert(chain(&self.cert).map_err(ServerConfigError::Chain)?, key)?;
         config.alpn_protocols.push(HTTP2.to_vec());
         Ok(Arc::new(config))
     }
