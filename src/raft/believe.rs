@@ -11,6 +11,7 @@ use openraft::raft::{
 };
 use openraft::{EntryPayload, Membership};
 
+use self::InvalidMessage::{BadContent, InconsistentLog};
 use super::types::{COMMAND_BYTES_MAX, Entry, LogId, NodeInfo, SnapshotMeta, Types, Vote};
 
 /// Maximum distance of a peer's term above this node's: about a century of continuous elections. One bad
@@ -19,7 +20,30 @@ const TERMS_AHEAD_MAX: u64 = 1 << 32;
 /// Largest log index that a message may contain.
 const INDEX_MAX: u64 = 1 << 62;
 
-type Believed = Result<(), String>;
+type Believed = Result<(), InvalidMessage>;
+
+/// The reason why a peer's message is rejected.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidMessage {
+    #[error("the sender acts as leader but was not elected")]
+    NotElected,
+    #[error("the candidate claims to be elected already")]
+    AlreadyElected,
+    #[error("node {from} sent a vote that names node {named}")]
+    WrongSender { from: u64, named: u64 },
+    #[error("the returned vote of term {term} does not supersede the vote of term {sent_term}")]
+    VoteNotHigher { term: u64, sent_term: u64 },
+    #[error("term {term} is implausibly far ahead of this node's term {own_term}")]
+    TermTooHigh { term: u64, own_term: u64 },
+    #[error("{label} has the implausible log index {index}")]
+    IndexTooHigh { label: &'static str, index: u64 },
+    /// The log ids contradict each other, the request, or what is committed on this node.
+    #[error("{0}")]
+    InconsistentLog(String),
+    /// A command, a membership or a snapshot is unusable.
+    #[error("{0}")]
+    BadContent(String),
+}
 
 /// Validates log entries or a heartbeat from the leader `from`.
 pub fn append(rpc: &AppendEntriesRequest<Types>, from: u64, own_term: u64) -> Believed {
@@ -35,9 +59,9 @@ pub fn append(rpc: &AppendEntriesRequest<Types>, from: u64, own_term: u64) -> Be
             previous.map_or(id.index() == 0, |b| b.index() + 1 == id.index() && term_of(b) <= term_of(id));
         if !follows {
             let previous = previous.map_or("the start of the log".to_owned(), said);
-            return Err(format!("entry {} does not follow {previous}", said(id)));
+            return Err(InconsistentLog(format!("entry {} does not follow {previous}", said(id))));
         }
-        payload(entry).map_err(|label| format!("log entry {}: {label}", id.index()))?;
+        payload(entry).map_err(|reason| BadContent(format!("log entry {}: {reason}", id.index())))?;
         previous = Some(id);
     }
     Ok(())
@@ -47,7 +71,7 @@ pub fn append(rpc: &AppendEntriesRequest<Types>, from: u64, own_term: u64) -> Be
 pub fn candidate(rpc: &VoteRequest<Types>, from: u64, own_term: u64) -> Believed {
     let term = own_word(&rpc.vote, from, own_term)?;
     if rpc.vote.is_committed() {
-        return Err("the candidate claims to be elected already".to_owned());
+        return Err(InvalidMessage::AlreadyElected);
     }
     rpc.last_log_id.map_or(Ok(()), |id| log_id("the last entry", id, term))
 }
@@ -67,26 +91,26 @@ pub fn snapshot(
     committed: Option<LogId>,
 ) -> Believed {
     let term = leading(vote, from, own_term)?;
-    let last = meta.last_log_id.ok_or("the snapshot has no last log id")?;
+    let last = meta.last_log_id.ok_or_else(|| BadContent("the snapshot has no last log id".to_owned()))?;
     log_id("the last entry", last, term)?;
     // A snapshot with a later term but no higher index would contradict an entry that is committed here.
     if let Some(committed) =
         committed.filter(|committed| *committed < last && committed.index() >= last.index())
     {
-        return Err(format!(
+        return Err(InconsistentLog(format!(
             "the snapshot ends at entry {}, but entry {} is committed on this node",
             said(last),
             said(committed)
-        ));
+        )));
     }
     match meta.last_membership.log_id() {
-        Some(id) if *id > last => Err(format!(
+        Some(id) if *id > last => Err(InconsistentLog(format!(
             "the snapshot's membership is entry {}, after its last entry {}",
             said(*id),
             said(last)
-        )),
+        ))),
         Some(_) => membership(meta.last_membership.membership()),
-        None => Err("the snapshot has no membership".to_owned()),
+        None => Err(BadContent("the snapshot has no membership".to_owned())),
     }
 }
 
@@ -98,11 +122,11 @@ pub fn append_answer(rpc: &AppendEntriesRequest<Types>, response: &AppendEntries
         AppendEntriesResponse::PartialSuccess(upto) if *upto <= sent && *upto >= rpc.prev_log_id => Ok(()),
         AppendEntriesResponse::PartialSuccess(upto) => {
             let upto = upto.map_or("(none)".to_owned(), said);
-            Err(format!("the follower acknowledged entry {upto}, which was not sent"))
+            Err(InconsistentLog(format!("the follower acknowledged entry {upto}, which was not sent")))
         }
         AppendEntriesResponse::Conflict if rpc.prev_log_id.is_some() => Ok(()),
         AppendEntriesResponse::Conflict => {
-            Err("the follower reported a conflict with the start of the log".to_owned())
+            Err(InconsistentLog("the follower reported a conflict with the start of the log".to_owned()))
         }
         AppendEntriesResponse::HigherVote(vote) => higher(vote, &rpc.vote),
     }
@@ -120,18 +144,18 @@ pub fn snapshot_answer(sent: &Vote, response: &SnapshotResponse<Types>) -> Belie
 }
 
 /// Checks that `vote` makes the sender an elected leader, and returns its term.
-fn leading(vote: &Vote, from: u64, own_term: u64) -> Result<u64, String> {
+fn leading(vote: &Vote, from: u64, own_term: u64) -> Result<u64, InvalidMessage> {
     match vote.is_committed() {
         true => own_word(vote, from, own_term),
-        false => Err("the sender acts as leader but was not elected".to_owned()),
+        false => Err(InvalidMessage::NotElected),
     }
 }
 
 /// Checks that `vote` is for the sender itself, and returns its term.
-fn own_word(vote: &Vote, from: u64, own_term: u64) -> Result<u64, String> {
+fn own_word(vote: &Vote, from: u64, own_term: u64) -> Result<u64, InvalidMessage> {
     let named = vote.leader_id.voted_for;
     if named != from {
-        return Err(format!("node {from} sent a vote that names node {named}"));
+        return Err(InvalidMessage::WrongSender { from, named });
     }
     near(vote, own_term)
 }
@@ -142,28 +166,29 @@ fn higher(vote: &Vote, sent: &Vote) -> Believed {
     let (term, sent_term) = (near(vote, sent.leader_id.term)?, sent.leader_id.term);
     let names_this_node = vote.leader_id.voted_for == sent.leader_id.voted_for;
     match term < sent_term || (names_this_node && vote.is_committed()) {
-        true => {
-            Err(format!("the returned vote of term {term} does not supersede the vote of term {sent_term}"))
-        }
+        true => Err(InvalidMessage::VoteNotHigher { term, sent_term }),
         false => Ok(()),
     }
 }
 
 /// Returns the vote's term, unless it is more than [`TERMS_AHEAD_MAX`] above `own_term`.
-fn near(vote: &Vote, own_term: u64) -> Result<u64, String> {
+fn near(vote: &Vote, own_term: u64) -> Result<u64, InvalidMessage> {
     let term = vote.leader_id.term;
     match term > own_term.saturating_add(TERMS_AHEAD_MAX) {
-        true => Err(format!("term {term} is implausibly far ahead of this node's term {own_term}")),
+        true => Err(InvalidMessage::TermTooHigh { term, own_term }),
         false => Ok(term),
     }
 }
 
-fn log_id(label: &str, id: LogId, term: u64) -> Believed {
+fn log_id(label: &'static str, id: LogId, term: u64) -> Believed {
     if id.index() > INDEX_MAX {
-        return Err(format!("{label} has the implausible log index {}", id.index()));
+        return Err(InvalidMessage::IndexTooHigh { label, index: id.index() });
     }
     match term_of(id) > term {
-        true => Err(format!("{label} is from term {}, later than the message's term {term}", term_of(id))),
+        true => Err(InconsistentLog(format!(
+            "{label} is from term {}, later than the message's term {term}",
+            term_of(id)
+        ))),
         false => Ok(()),
     }
 }
@@ -174,9 +199,11 @@ fn payload(entry: &Entry) -> Believed {
     match &entry.payload {
         EntryPayload::Blank => Ok(()),
         EntryPayload::Normal(proposal) if proposal.len() > COMMAND_BYTES_MAX => {
-            Err("the command is too large".to_owned())
+            Err(BadContent("the command is too large".to_owned()))
         }
-        EntryPayload::Normal(proposal) if proposal.is_of_this_version() => proposal.decode().map(drop),
+        EntryPayload::Normal(proposal) if proposal.is_of_this_version() => {
+            proposal.decode().map(drop).map_err(BadContent)
+        }
         EntryPayload::Normal(_) => Ok(()),
         EntryPayload::Membership(members) => membership(members),
     }
@@ -185,11 +212,13 @@ fn payload(entry: &Entry) -> Believed {
 fn membership(members: &Membership<u64, NodeInfo>) -> Believed {
     let configs = members.get_joint_config().clone();
     if configs.is_empty() {
-        return Err("the membership has no voters".to_owned());
+        return Err(BadContent("the membership has no voters".to_owned()));
     }
     let nodes: std::collections::BTreeMap<u64, NodeInfo> =
         members.nodes().map(|(id, node)| (*id, node.clone())).collect();
-    Membership::new(configs, nodes).map(drop).map_err(|error| format!("the membership is invalid: {error}"))
+    Membership::new(configs, nodes)
+        .map(drop)
+        .map_err(|error| BadContent(format!("the membership is invalid: {error}")))
 }
 
 fn term_of(id: LogId) -> u64 {

@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Code, Request, Status};
 
-use super::believe;
+use super::believe::{self, InvalidMessage};
 use super::gate;
 use super::peers::{Lane, PeerChannel, Peers};
 use super::types::{NodeInfo, Snapshot, Types, Vote};
@@ -137,8 +137,8 @@ impl Client {
     }
 
     /// Turns a failed validation into an RPC error, so that openraft never sees the response.
-    fn believed(&self, validation: Result<(), String>) -> Result<(), RPCError<Types>> {
-        validation.map_err(|reason| self.nonsense(&reason))
+    fn believed(&self, validation: Result<(), InvalidMessage>) -> Result<(), RPCError<Types>> {
+        validation.map_err(|reason| self.nonsense(&reason.to_string()))
     }
 
     /// Records an invalid response. The error is `Unreachable` so that openraft backs off before it retries.

@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::believe;
+use super::believe::{self, InvalidMessage};
 use super::gate::{Call, Gate, Peer};
 use super::machine::{Image, Machine};
 use super::network::MESSAGE_BYTES_MAX;
@@ -89,7 +89,7 @@ impl Shared {
         status
     }
 
-    fn believed(&self, peer: &Peer, validation: Result<(), String>) -> Result<(), Status> {
+    fn believed(&self, peer: &Peer, validation: Result<(), InvalidMessage>) -> Result<(), Status> {
         validation.map_err(|reason| {
             self.refused(Status::invalid_argument(format!(
                 "node {} sent an invalid message: {reason}",
@@ -99,7 +99,7 @@ impl Shared {
     }
 
     /// Checks that the leader does not send a different entry in place of one that is committed on this node.
-    async fn agrees(&self, rpc: &AppendEntriesRequest<Types>) -> Result<(), String> {
+    async fn agrees(&self, rpc: &AppendEntriesRequest<Types>) -> Result<(), InvalidMessage> {
         let Some(committed) = self.raft.metrics().borrow_watched().local_committed else { return Ok(()) };
         let sent = rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(RaftEntry::log_id));
         for id in sent.filter(|id| id.index() <= committed.index()) {
@@ -108,10 +108,10 @@ impl Shared {
                 false => self.log_id(id.index()).await,
             };
             if local.is_some_and(|local| local != id) {
-                return Err(format!(
+                return Err(InvalidMessage::InconsistentLog(format!(
                     "log entry {} differs from the entry that is committed on this node",
                     id.index()
-                ));
+                )));
             }
         }
         Ok(())
@@ -302,7 +302,9 @@ impl Shared {
         let corruption = decoded.err().filter(|error| error.kind() == std::io::ErrorKind::InvalidData);
         self.believed(
             peer,
-            corruption.map_or(Ok(()), |error| Err(format!("the snapshot is damaged: {error}"))),
+            corruption.map_or(Ok(()), |error| {
+                Err(InvalidMessage::BadContent(format!("the snapshot is damaged: {error}")))
+            }),
         )?;
         Ok((vote, Snapshot { meta, snapshot: data }))
     }

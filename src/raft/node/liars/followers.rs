@@ -13,7 +13,7 @@ use crate::proto::raft::v1::raft_server::{self, RaftServer};
 use crate::proto::raft::v1::{
     Frame, IdentifyRequest, IdentifyResponse, ReadIndexRequest, ReadIndexResponse, SnapshotPart,
 };
-use crate::raft::believe;
+use crate::raft::believe::{self, InvalidMessage};
 use crate::raft::node::Raft;
 use crate::raft::node::stage::{DEADLINE, eventually};
 use crate::raft::options::Options;
@@ -131,13 +131,19 @@ fn invalid_vote_and_snapshot_responses_are_rejected_with_a_reason() {
     let validate_vote =
         |vote: Vote, last| believe::vote_answer(&request, &VoteResponse::new(vote, last, false));
     assert_eq!(validate_vote(Vote::new_committed(6, 2), Some(id(6, 9))), Ok(()));
-    assert!(validate_vote(Vote::new(u64::MAX, 2), None).unwrap_err().contains("term"));
-    assert!(validate_vote(Vote::new(5, 1), Some(id(5, u64::MAX))).unwrap_err().contains("log index"));
+    assert!(matches!(validate_vote(Vote::new(u64::MAX, 2), None), Err(InvalidMessage::TermTooHigh { .. })));
+    assert!(matches!(
+        validate_vote(Vote::new(5, 1), Some(id(5, u64::MAX))),
+        Err(InvalidMessage::IndexTooHigh { .. })
+    ));
     let sent = Vote::new_committed(5, 1);
     let validate_snapshot =
         |vote| believe::snapshot_answer(&sent, &openraft::raft::SnapshotResponse::new(vote));
     assert_eq!(validate_snapshot(sent), Ok(()));
     assert_eq!(validate_snapshot(Vote::new_committed(6, 2)), Ok(()));
-    assert!(validate_snapshot(Vote::new(4, 2)).unwrap_err().contains("does not supersede"));
-    assert!(validate_snapshot(Vote::new_committed(9, 1)).unwrap_err().contains("does not supersede"));
+    assert!(matches!(validate_snapshot(Vote::new(4, 2)), Err(InvalidMessage::VoteNotHigher { .. })));
+    assert!(matches!(
+        validate_snapshot(Vote::new_committed(9, 1)),
+        Err(InvalidMessage::VoteNotHigher { .. })
+    ));
 }
