@@ -170,7 +170,7 @@ impl Machine {
         let canary = context.state.clusters.get(&self.recovery.cluster).and_then(|c| c.witness.as_ref());
         let canary = canary.filter(|_| self.recovery.requested_by.is_none());
         let mut stopping = self.running.values().filter(|r| r.purpose == Purpose::Revoke);
-        stopping.any(|r| canary.is_none_or(|c2| c2.target.server != r.step.target.server))
+        stopping.any(|r| canary.is_none_or(|canary| canary.target.server != r.step.target.server))
     }
 
     /// Returns whether a replica that is still being stopped may have transactions that `decision` would
