@@ -107,7 +107,7 @@ impl NodeBackend {
         let query = async |node: u64| {
             if node == raft.node_id() {
                 let version = env!("CARGO_PKG_VERSION").to_owned();
-                let state = raft.state_hash().await.map(|(index, hash)| StateHash { index, hash });
+                let state = raft.comparable_state_hash().await.map(|(index, hash)| StateHash { index, hash });
                 return Some((node, Program { version, feature_level: FEATURE_LEVEL, state }));
             }
             let mut peer = PeerClient::new(raft.peer_channel(node).ok()?);

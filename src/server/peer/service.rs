@@ -43,7 +43,7 @@ pub struct PeerApi {
 impl PeerService for PeerApi {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloResponse>, Status> {
         let state = match request.into_inner().with_state {
-            true => self.raft.state_hash().await,
+            true => self.raft.comparable_state_hash().await,
             false => None,
         };
         let (state_index, state_hash) = state.unwrap_or_default();
