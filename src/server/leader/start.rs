@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Asked, Leader, Message, Proposed, StartError};
 use crate::{
     core::{
-        agreement::{self, Agreed, DatedVerdict},
+        agreement::{self, Agreed, DatedVerdict, Question},
         analysis::{Code, Finding, Repair, Verdict, rows},
         plan::revoked,
         refusal::Refusal,
@@ -82,7 +82,7 @@ impl Leader {
         let proposed = Proposed::now(&self.tools);
         let dated_verdicts = self.gathered.dated_verdicts(id, proposed.boottime_ms);
         let Some((cluster, agreed, gate)) = self.agreed(id, &dated_verdicts) else {
-            if is_over(&dated_verdicts) {
+            if self.primary_is_back(id, &dated_verdicts) {
                 self.refusals.forget(id);
                 self.on_failure_over(id);
             }
@@ -102,6 +102,21 @@ impl Leader {
         }
         let start = start_of(&cluster, &agreed, Kind::Failover, dated_verdicts);
         self.propose_start((start, proposed), SELF.into(), None, None);
+    }
+
+    /// Returns whether the latest verdicts of a majority call the primary healthy. Their age is ignored, because
+    /// healthy verdicts are repeated too rarely to be fresh at the same time under every policy.
+    fn primary_is_back(&self, id: &ClusterId, dated_verdicts: &[DatedVerdict]) -> bool {
+        self.tools.read(|state| {
+            let Some(cluster) = state.clusters.get(id) else { return false };
+            cluster.primary.as_ref().is_some_and(|primary| {
+                let question = state.question(id, cluster.epoch, primary);
+                agreement::is_over(
+                    &Question { fresh_for_ms: u64::MAX, newest: None, ..question },
+                    dated_verdicts,
+                )
+            })
+        })
     }
 
     fn agreed(
@@ -205,14 +220,6 @@ impl Leader {
         self.consider_witness(id);
         self.judge_resumed();
     }
-}
-
-/// Returns whether more nodes report the primary as healthy than as failed. Nodes without recent probe
-/// results count for neither side.
-fn is_over(dated_verdicts: &[DatedVerdict]) -> bool {
-    let failing = dated_verdicts.iter().filter(|dated| dated.verdict.failure().is_some()).count();
-    let healthy = dated_verdicts.iter().filter(|dated| dated.verdict.finding == Finding::Healthy).count();
-    healthy > failing
 }
 
 async fn ask(
