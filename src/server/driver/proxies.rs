@@ -1,6 +1,6 @@
 //! Asks `quorate proxy` processes to hold their clients before a switchover makes the primary read-only.
 //!
-//! The hold only spares clients the read-only error. The fence remains the guarantee, so a switchover goes on without a proxy or
+//! The hold only spares clients the read-only error. The fence remains the guarantee, so a switchover continues without a proxy or
 //! node that stays silent, and a failover does not ask at all.
 
 use std::{
