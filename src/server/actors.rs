@@ -37,13 +37,13 @@ pub struct Actors {
 
 /// Starts all tasks of a node.
 pub fn start(ports: Ports) -> Actors {
-    let tools = Tools::new(ports.clone());
+    let context = Tools::new(ports.clone());
     let discovery = Arc::new(Discovery::new(ports));
     let (event_sender, event_receiver) = mpsc::channel(SIGHTINGS);
-    let observer = observer::observe(tools.clone(), event_sender);
-    let leader = leader::lead(tools.clone(), observer.clone(), discovery.clone());
-    reporter::report(tools.clone(), leader.clone(), Fencer::new(tools.clone()), event_receiver);
-    isolation::watch(tools.clone(), observer.clone());
-    let answers = Answers { tools: tools.clone(), observer: observer.clone(), leader: leader.clone() };
-    Actors { tools, observer, leader, discovery, answers }
+    let observer = observer::observe(context.clone(), event_sender);
+    let leader = leader::lead(context.clone(), observer.clone(), discovery.clone());
+    reporter::report(context.clone(), leader.clone(), Fencer::new(context.clone()), event_receiver);
+    isolation::watch(context.clone(), observer.clone());
+    let answers = Answers { tools: context.clone(), observer: observer.clone(), leader: leader.clone() };
+    Actors { tools: context, observer, leader, discovery, answers }
 }
