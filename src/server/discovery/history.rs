@@ -16,7 +16,7 @@ type Observations = BTreeMap<ServerId, Observation>;
 
 /// Adds the inherited GTIDs to the result of a probe, and remembers them for all other readings of that server.
 pub fn add_inherited_gtids(
-    tools: &Tools,
+    context: &Tools,
     cluster: &ClusterId,
     observations: &Observations,
     server: &ServerId,
@@ -25,13 +25,13 @@ pub fn add_inherited_gtids(
     if facts.identity.flavor != Flavor::MariaDb {
         return;
     }
-    let target = tools.read(|state| Some(state.clusters.get(cluster)?.members.get(server)?.target()));
+    let target = context.read(|state| Some(state.clusters.get(cluster)?.members.get(server)?.target()));
     let Some(target) = target.filter(|target| target.identity.is_alike(&facts.identity)) else { return };
-    let servers = &tools.ports.servers;
+    let servers = &context.ports.servers;
     let reported = facts.executed.clone();
     servers.add_inherited(&target.address, facts);
     let inherited =
-        tools.read(|state| inherited(state.clusters.get(cluster)?, observations, server, facts, &reported));
+        context.read(|state| inherited(state.clusters.get(cluster)?, observations, server, facts, &reported));
     if let Some(inherited) = inherited {
         servers.set_inherited(&target, inherited);
         facts.executed = reported;

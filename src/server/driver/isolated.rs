@@ -18,9 +18,9 @@ use crate::{
 const ATTEMPT: Duration = Duration::from_secs(5);
 
 /// Fences `primary` on the authority of the last applied policy. Fails if no session to it can be opened.
-pub async fn demote(tools: &Tools, primary: Target) -> Result<StepEnd, String> {
-    tools.ports.servers.open(&primary, ATTEMPT).await?;
-    let index = *tools.ports.log.applied().borrow();
-    let permit = Permit::new("isolation", index, tools.leads().term, Instant::now(), ATTEMPT);
-    Ok(tools.ports.servers.run(permit, Step::new(primary, Action::Fence), ATTEMPT).await)
+pub async fn demote(context: &Tools, primary: Target) -> Result<StepEnd, String> {
+    context.ports.servers.open(&primary, ATTEMPT).await?;
+    let index = *context.ports.log.applied().borrow();
+    let permit = Permit::new("isolation", index, context.leads().term, Instant::now(), ATTEMPT);
+    Ok(context.ports.servers.run(permit, Step::new(primary, Action::Fence), ATTEMPT).await)
 }
