@@ -40,8 +40,8 @@ pub struct Fencer {
 }
 
 impl Fencer {
-    pub fn new(tools: Tools) -> Self {
-        Self { tools, busy: Arc::default(), beside: Arc::default() }
+    pub fn new(context: Tools) -> Self {
+        Self { tools: context, busy: Arc::default(), beside: Arc::default() }
     }
 
     /// Handles a probe response from a server that has a pending fence, or that is writable and not the

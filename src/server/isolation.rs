@@ -30,9 +30,9 @@ use crate::{
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// Starts the task that detects this node's isolation.
-pub fn watch(tools: Tools, observer: ObserverHandle) {
-    let isolation = Isolation { tools: tools.clone(), observer };
-    tools.start(isolation.run());
+pub fn watch(context: Tools, observer: ObserverHandle) {
+    let isolation = Isolation { tools: context.clone(), observer };
+    context.start(isolation.run());
 }
 
 struct Isolation {

@@ -67,14 +67,14 @@ pub struct Proposed {
 
 impl Proposed {
     /// Returns the current time. Call it before reading the verdicts on which the proposal is based.
-    pub fn now(tools: &Tools) -> Self {
-        let (boottime_ms, suspended_ms) = (tools.boottime_ms(), tools.suspended_ms());
+    pub fn now(context: &Tools) -> Self {
+        let (boottime_ms, suspended_ms) = (context.boottime_ms(), context.suspended_ms());
         Self { at: Instant::now(), boottime_ms, suspended_ms }
     }
 
     /// Returns the time since the proposal, including suspensions of the machine.
-    fn elapsed_ms(&self, tools: &Tools) -> u64 {
-        tools.boottime_ms().saturating_sub(self.boottime_ms)
+    fn elapsed_ms(&self, context: &Tools) -> u64 {
+        context.boottime_ms().saturating_sub(self.boottime_ms)
     }
 }
 
@@ -190,11 +190,11 @@ impl LeaderHandle {
 }
 
 /// Starts the task and returns its mailbox.
-pub fn lead(tools: Tools, observer: ObserverHandle, _discovery: Arc<Discovery>) -> LeaderHandle {
+pub fn lead(context: Tools, observer: ObserverHandle, _discovery: Arc<Discovery>) -> LeaderHandle {
     let (inbox, messages) = mpsc::channel(INBOX);
-    let spawner = tools.clone();
+    let spawner = context.clone();
     let leader = Leader {
-        tools,
+        tools: context,
         observer,
         inbox: inbox.clone(),
         leadership: Leadership::default(),

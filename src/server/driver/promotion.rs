@@ -47,19 +47,19 @@ pub struct Driven {
 /// Starts executing a recovery. `confirmed` is when this node proposed the entry that lets it execute the
 /// recovery in `term`.
 pub fn drive(
-    tools: Tools,
+    context: Tools,
     recovery: Recovery,
     (term, confirmed): (u64, Instant),
     known: Sets,
     resumed: bool,
 ) -> Driven {
     let (events, inbox) = mpsc::channel(EVENTS);
-    let membership = tools.ports.log.membership();
-    tools.ports.servers.set_nodes(membership.nodes.keys().copied().collect());
-    let spawner = tools.clone();
+    let membership = context.ports.log.membership();
+    context.ports.servers.set_nodes(membership.nodes.keys().copied().collect());
+    let spawner = context.clone();
     let driver = Driver {
         fencers: membership.voters,
-        tools,
+        tools: context,
         term,
         known,
         id: recovery.id,
@@ -215,15 +215,15 @@ impl Driver {
     fn run_step(&mut self, id: u32, step: Step, deadline_ms: u64, stage: Stage) {
         let deadline = Duration::from_millis(deadline_ms);
         let permit = self.permit(deadline);
-        let (tools, events) = (self.tools.clone(), self.events.clone());
+        let (context, events) = (self.tools.clone(), self.events.clone());
         let node = self.tools.node_id();
         self.work.spawn(self.tools.task(async move {
-            let began_ms = tools.now_ms();
+            let began_ms = context.now_ms();
             let point = pause_name(&step.action, stage);
             pause_point::hold(node, point, "before").await;
-            let end = run(&tools, permit, step.clone(), deadline).await;
+            let end = run(&context, permit, step.clone(), deadline).await;
             pause_point::hold(node, point, "after").await;
-            tracing::info!(step = %step, end = %end, took_ms = tools.now_ms() - began_ms, "recovery step finished");
+            tracing::info!(step = %step, end = %end, took_ms = context.now_ms() - began_ms, "recovery step finished");
             // Sending fails only if the recovery has already ended on this node.
             let _ = events.send(Event::StepEnded { id, end, began_ms }).await;
         }));
@@ -232,17 +232,17 @@ impl Driver {
     fn fence_everywhere(&mut self, step: Step, deadline_ms: u64) {
         let me = self.tools.node_id();
         for node in self.fencers.clone() {
-            let (tools, events, step) = (self.tools.clone(), self.events.clone(), step.clone());
+            let (context, events, step) = (self.tools.clone(), self.events.clone(), step.clone());
             let deadline = Duration::from_millis(deadline_ms);
             let (permit, id, term) = (self.permit(deadline), self.id, self.term);
             self.work.spawn(self.tools.task(async move {
                 pause_point::hold(me, "fence", "before").await;
                 let end = match node == me {
-                    true => run(&tools, permit, step.clone(), deadline).await,
+                    true => run(&context, permit, step.clone(), deadline).await,
                     false => {
                         let step = step.clone();
                         let delegation = Delegation { recovery: id, term, step, within: deadline };
-                        delegate(&tools, node, delegation).await
+                        delegate(&context, node, delegation).await
                     }
                 };
                 pause_point::hold(me, "fence", "after").await;
@@ -296,10 +296,10 @@ impl Driver {
 }
 
 /// Confirms that this node is the leader in `term`, and returns when the confirmation began.
-async fn confirmed(tools: &Tools, term: u64) -> Result<Instant, String> {
+async fn confirmed(context: &Tools, term: u64) -> Result<Instant, String> {
     let began = Instant::now();
-    tools.ports.log.read_barrier().await.map_err(|error| error.to_string())?;
-    let leadership = tools.leads();
+    context.ports.log.read_barrier().await.map_err(|error| error.to_string())?;
+    let leadership = context.leads();
     match leadership.is_leader && leadership.term == term {
         true => Ok(began),
         false => Err(format!("this node is no longer the leader of term {term}")),
@@ -309,9 +309,9 @@ async fn confirmed(tools: &Tools, term: u64) -> Result<Instant, String> {
 /// Runs a step over a session that its permit covers. If the session is newer than the permit, leadership is
 /// confirmed again. Otherwise a node that stalls here could connect after the next leader has verified that
 /// none of this node's sessions remain on the server.
-async fn run(tools: &Tools, mut permit: Permit, step: Step, deadline: Duration) -> StepEnd {
+async fn run(context: &Tools, mut permit: Permit, step: Step, deadline: Duration) -> StepEnd {
     let until = Instant::now() + deadline;
-    let since = match tools.ports.servers.open(&step.target, deadline).await {
+    let since = match context.ports.servers.open(&step.target, deadline).await {
         Ok(since) => since,
         Err(why) => return StepEnd::Refused { why },
     };
@@ -319,19 +319,19 @@ async fn run(tools: &Tools, mut permit: Permit, step: Step, deadline: Duration) 
         permit.confirmed = since;
     }
     if since > permit.confirmed {
-        match confirmed(tools, permit.term).await {
+        match confirmed(context, permit.term).await {
             Ok(began) => permit.confirmed = began,
             Err(why) => return StepEnd::Refused { why },
         }
     }
     let left = until.saturating_duration_since(Instant::now());
-    tools.ports.servers.run(permit, step, left).await
+    context.ports.servers.run(permit, step, left).await
 }
 
 /// Asks another node to run a step of a committed recovery.
-async fn delegate(tools: &Tools, node: u64, delegation: Delegation) -> StepEnd {
+async fn delegate(context: &Tools, node: u64, delegation: Delegation) -> StepEnd {
     let limit = delegation.within + ON_THE_WAY;
-    match tools.within(limit, tools.ports.peers.delegate(node, delegation)).await {
+    match context.within(limit, context.ports.peers.delegate(node, delegation)).await {
         Some(Ok(end)) => end,
         Some(Err(why)) => StepEnd::Unknown { why: format!("node {node}: {why}") },
         None => StepEnd::Unknown { why: format!("node {node} did not respond in time") },

@@ -115,19 +115,20 @@ fn ticket_from(unique_id: &str) -> u64 {
 }
 
 /// Asks the proxies of all nodes to hold their clients, if the recovery is a switchover that is about to fence.
-pub(super) async fn hold_before_fence(tools: &Tools, recovery: &Recovery, pause_ms: u64) {
+pub(super) async fn hold_before_fence(context: &Tools, recovery: &Recovery, pause_ms: u64) {
     if recovery.kind != Kind::Switchover || recovery.phase >= Phase::Intent || recovery.undo.is_some() {
         return;
     }
     let expires_in_ms = pause_ms.saturating_add(HOLD_MARGIN_MS);
     let hold = Hold { cluster: recovery.cluster.clone(), recovery: recovery.id, expires_in_ms };
-    let others = tools.ports.log.membership().nodes.into_keys().filter(|node| *node != tools.node_id());
-    let others = others
-        .map(|node| tools.ports.peers.hold_clients(node, hold.cluster.clone(), hold.recovery, expires_in_ms));
-    let mut all = pin!(join(hold_here(tools, &hold), join_all(others)));
+    let others = context.ports.log.membership().nodes.into_keys().filter(|node| *node != context.node_id());
+    let others = others.map(|node| {
+        context.ports.peers.hold_clients(node, hold.cluster.clone(), hold.recovery, expires_in_ms)
+    });
+    let mut all = pin!(join(hold_here(context, &hold), join_all(others)));
     let responses = match all.as_mut().now_or_never() {
         Some(responses) => Some(responses),
-        None => tools.within(CONFIRM_WITHIN, all).await,
+        None => context.within(CONFIRM_WITHIN, all).await,
     };
     // A node that is down, or that runs the previous release, has no proxies to wait for.
     if !responses.is_some_and(|(here, others)| here && !others.contains(&Ok(false))) {
@@ -140,14 +141,14 @@ pub(super) async fn hold_before_fence(tools: &Tools, recovery: &Recovery, pause_
 }
 
 /// Asks the proxies that are connected to this node, and returns whether all of them confirmed in time.
-pub async fn hold_here(tools: &Tools, hold: &Hold) -> bool {
-    let names: BTreeSet<String> = tools.read(|state| {
+pub async fn hold_here(context: &Tools, hold: &Hold) -> bool {
+    let names: BTreeSet<String> = context.read(|state| {
         let Some(cluster) = state.clusters.get(&hold.cluster) else { return BTreeSet::new() };
         let addresses = cluster.members.values().map(|member| member.address.to_string());
         addresses.chain(cluster.alias.clone()).chain([cluster.id.0.clone()]).collect()
     });
-    let confirmations = tools.proxies.request(hold, &names, || tools.ports.host.unique());
-    confirmations.is_empty() || tools.within(CONFIRM_WITHIN, join_all(confirmations)).await.is_some()
+    let confirmations = context.proxies.request(hold, &names, || context.ports.host.unique());
+    confirmations.is_empty() || context.within(CONFIRM_WITHIN, join_all(confirmations)).await.is_some()
 }
 
 #[cfg(test)]

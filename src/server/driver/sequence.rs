@@ -44,8 +44,8 @@ pub struct Driver {
 impl Driver {
     /// Creates a driver. `term` is the term in which this node must be the leader, if the authorization
     /// requires leadership.
-    pub fn new(tools: &Tools, term: u64, authorization: Warrant) -> Self {
-        Self { tools: tools.clone(), term, warrant: authorization }
+    pub fn new(context: &Tools, term: u64, authorization: Warrant) -> Self {
+        Self { tools: context.clone(), term, warrant: authorization }
     }
 
     /// Returns whether the authorization is valid in this node's applied state.

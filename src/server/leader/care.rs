@@ -28,14 +28,15 @@ pub fn own_claim(state: &State, cluster: &ClusterId) -> Option<Claim> {
 /// Writes the ownership marker `claim` on a primary, and removes the markers in `instead_of`. The step is
 /// authorized by the cluster's record, which a read barrier confirms.
 pub async fn mark(
-    tools: &Tools,
+    context: &Tools,
     primary: &Member,
     claim: Option<Claim>,
     instead_of: Vec<Claim>,
 ) -> Result<(), String> {
-    let cluster = tools.read(|state| state.cluster_of(&primary.server).map(|cluster| cluster.id.clone()));
+    let cluster = context.read(|state| state.cluster_of(&primary.server).map(|cluster| cluster.id.clone()));
     let cluster = cluster.ok_or_else(|| format!("{} is no longer a member", primary.address))?;
-    let driver = Driver::new(tools, tools.leads().term, Warrant::Primary(cluster, primary.server.clone()));
+    let driver =
+        Driver::new(context, context.leads().term, Warrant::Primary(cluster, primary.server.clone()));
     let step = Step::new(primary.target(), Action::Mark { claim, instead_of });
     let end = driver.step(step.clone(), MARK).await.map_err(|why| why.to_string())?;
     tracing::info!(step = %step, end = %end, "ownership marker step finished");
