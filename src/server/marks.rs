@@ -10,12 +10,12 @@ use crate::{core::plan::marks::Marks, model::server::ClusterId};
 const WITHIN: Duration = Duration::from_millis(200);
 
 /// Queries all other voters concurrently. Voters that do not respond in time are left out.
-pub fn of_others(tools: &Tools, cluster: &ClusterId) -> impl Future<Output = Vec<Marks>> + Send + use<> {
-    let me = tools.node_id();
-    let others = tools.ports.log.membership().voters.into_iter().filter(|node| *node != me);
+pub fn of_others(context: &Tools, cluster: &ClusterId) -> impl Future<Output = Vec<Marks>> + Send + use<> {
+    let me = context.node_id();
+    let others = context.ports.log.membership().voters.into_iter().filter(|node| *node != me);
     let requests: Vec<_> = others
         .map(|node| {
-            let (ports, cluster) = (tools.ports.clone(), cluster.clone());
+            let (ports, cluster) = (context.ports.clone(), cluster.clone());
             async move {
                 let response = ports.within(WITHIN, ports.peers.marks(node, cluster)).await;
                 let watermarks = response.unwrap_or_else(|| Err("the request timed out".to_owned()));

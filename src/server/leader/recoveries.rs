@@ -59,7 +59,7 @@ impl Leader {
     }
 
     fn drive(&mut self, recovery: Recovery, proposed: Instant, resumed: bool, cancel: Option<String>) {
-        let (tools, observer, term) = (self.tools.clone(), self.observer.clone(), self.leadership.term);
+        let (context, observer, term) = (self.tools.clone(), self.observer.clone(), self.leadership.term);
         let id = recovery.id;
         let (forward, mut inbox) = tokio::sync::mpsc::channel(16);
         if let Some(why) = cancel {
@@ -75,7 +75,7 @@ impl Leader {
             }
             let snapshot = observer.look(recovery.cluster.clone()).await;
             let known = snapshot.map(|s| s.sets).unwrap_or_default();
-            let mut driven = driver::drive(tools, recovery, (term, proposed), known, resumed);
+            let mut driven = driver::drive(context, recovery, (term, proposed), known, resumed);
             let _abort = AbortOnDrop(driven.task.abort_handle());
             loop {
                 tokio::select! {
@@ -189,17 +189,17 @@ impl Leader {
 
     fn take_over(&mut self, recovery: Recovery, evidence: Vec<DatedVerdict>, cancel: Option<String>) {
         let id = recovery.id;
-        let (tools, term) = (self.tools.clone(), self.leadership.term);
+        let (context, term) = (self.tools.clone(), self.leadership.term);
         let inbox = self.inbox.clone();
         self.takeovers.insert(id, cancel);
-        let proposed = Proposed::now(&tools);
+        let proposed = Proposed::now(&context);
         self.work.spawn(self.tools.task(async move {
             let take_over = Change::TakeOver { recovery: id, evidence };
-            let result = tools.group.propose(term, take_over, SELF, None).await;
+            let result = context.group.propose(term, take_over, SELF, None).await;
             if let Err(error) = &result {
                 tracing::warn!(recovery = id, %error, "could not commit the takeover of the recovery");
                 // Without a quorum the proposal fails at once, so this delay prevents a busy loop.
-                tools.sleep(AGAIN).await;
+                context.sleep(AGAIN).await;
             }
             let _ = inbox.send(Message::TakenOver { id, proposed, result }).await;
         }));

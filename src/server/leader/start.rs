@@ -67,11 +67,11 @@ impl Leader {
 
     /// Returns whether the log is so far behind that a restarted node could reuse sequence numbers.
     fn log_is_behind(&mut self, verdict: &Verdict) -> bool {
-        let (tools, node) = (&self.tools, verdict.node);
+        let (context, node) = (&self.tools, verdict.node);
         let newest = |state: &State| {
             state.verdicts.values().filter_map(|of| of.get(&node)).map(|v| v.sequence).max().unwrap_or(0)
         };
-        self.remembered.is_behind(node, verdict.sequence, || tools.read(newest))
+        self.remembered.is_behind(node, verdict.sequence, || context.read(newest))
     }
 
     /// Proposes a failover if the current verdicts justify one and nothing refuses it.
@@ -199,10 +199,10 @@ impl Leader {
         let busy_until = now + timeout_ms;
         self.gathered.rounds.insert(id.clone(), busy_until);
         for node in self.tools.ports.log.membership().voters {
-            let (tools, observer, inbox, cluster) =
+            let (context, observer, inbox, cluster) =
                 (self.tools.clone(), self.observer.clone(), self.inbox.clone(), id.clone());
             self.work.spawn(self.tools.task(async move {
-                let verdict = ask(&tools, &observer, node, &cluster, timeout_ms).await;
+                let verdict = ask(&context, &observer, node, &cluster, timeout_ms).await;
                 let _ = inbox.send(Message::RoundEnded { cluster, called_ms, verdict }).await;
             }));
         }
@@ -223,17 +223,18 @@ impl Leader {
 }
 
 async fn ask(
-    tools: &Tools,
+    context: &Tools,
     observer: &ObserverHandle,
     node: u64,
     cluster: &ClusterId,
     timeout_ms: u64,
 ) -> Option<Verdict> {
-    if node == tools.node_id() {
+    if node == context.node_id() {
         return observer.urgent(cluster.clone(), timeout_ms).await;
     }
     let limit = Duration::from_millis(timeout_ms + 500);
-    let response = tools.within(limit, tools.ports.peers.urgent(node, cluster.clone(), timeout_ms)).await?;
+    let response =
+        context.within(limit, context.ports.peers.urgent(node, cluster.clone(), timeout_ms)).await?;
     let verdict = response
         .map_err(|why| tracing::debug!(node, why, "the node returned no verdict for the urgent probe round"))
         .ok()?;

@@ -69,13 +69,13 @@ impl Leader {
             free.filter_map(|c| Some((c.id.clone(), c.witness.clone().filter(|w| !w.settled)?))).collect()
         });
         for (cluster, witness) in open {
-            let tools = self.tools.clone();
+            let context = self.tools.clone();
             let driver =
-                Driver::new(&tools, self.leadership.term, Warrant::Witness(cluster.clone(), witness.id));
+                Driver::new(&context, self.leadership.term, Warrant::Witness(cluster.clone(), witness.id));
             self.attend(cluster.clone(), async move {
                 if let Err(why) = driver.run(&mut sequence::witness::settle(cluster.clone(), witness)).await {
                     tracing::warn!(%cluster, %why, "could not confirm that the canary replica's IO thread is running again; will retry");
-                    tools.sleep(PAUSE).await;
+                    context.sleep(PAUSE).await;
                 }
             });
         }
