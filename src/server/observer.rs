@@ -84,13 +84,13 @@ struct Observer {
 }
 
 /// Starts the observer task.
-pub fn observe(tools: Tools, out: mpsc::Sender<Sighting>) -> ObserverHandle {
+pub fn observe(context: Tools, out: mpsc::Sender<Sighting>) -> ObserverHandle {
     let (inputs, inbox) = mpsc::channel(INPUTS);
     let (probes, probe_results) = mpsc::channel(PROBES);
     let views = Views::default();
-    let spawner = tools.clone();
+    let spawner = context.clone();
     let observer = Observer {
-        tools,
+        tools: context,
         probes,
         inputs: inputs.clone(),
         out,

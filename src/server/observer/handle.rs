@@ -208,19 +208,19 @@ impl ObserverHandle {
     /// the probes' connections, because logging in to each server would take longer than most operations.
     pub async fn ask_all(
         &self,
-        tools: &Tools,
+        context: &Tools,
         cluster: &ClusterId,
         timeout: Duration,
     ) -> BTreeMap<ServerId, Arc<ServerFacts>> {
-        let (since_ms, mut interval_ms) = (tools.now_ms(), 0);
+        let (since_ms, mut interval_ms) = (context.now_ms(), 0);
         self.reprobe(cluster.clone()).await;
         loop {
             interval_ms += ANSWERS_AFTER_MS;
-            tools.sleep(Duration::from_millis(interval_ms)).await;
+            context.sleep(Duration::from_millis(interval_ms)).await;
             let (reply, response) = oneshot::channel();
             let _ = self.inputs.send(Input::Answers { cluster: cluster.clone(), since_ms, reply }).await;
             let responses = response.await.unwrap_or_default();
-            if responses.is_whole || Duration::from_millis(tools.now_ms() - since_ms) >= timeout {
+            if responses.is_whole || Duration::from_millis(context.now_ms() - since_ms) >= timeout {
                 return responses.facts;
             }
         }
