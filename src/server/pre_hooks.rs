@@ -22,28 +22,28 @@ use crate::{
 /// Runs the pre-hooks of a change that is about to be proposed, in order, and returns the first veto.
 ///
 /// No hook runs for a change that the state would refuse: a hook that fences must not stop a primary which then is not replaced.
-pub async fn before(tools: &Tools, term: u64, change: &Change) -> Result<(), Refusal> {
+pub async fn before(context: &Tools, term: u64, change: &Change) -> Result<(), Refusal> {
     let Some((id, occasion)) = Occasion::of(change) else { return Ok(()) };
-    let Some(cluster) = tools.read(|state| state.clusters.get(id).cloned()) else { return Ok(()) };
-    if tools.ports.servers.only_observed() {
+    let Some(cluster) = context.read(|state| state.clusters.get(id).cloned()) else { return Ok(()) };
+    if context.ports.servers.only_observed() {
         return Ok(());
     }
     let repairs = (occasion.kind == ChangeKind::IntermediateSource).then(|| occasion.detection());
-    if let Some(note) = repairs.as_ref().and_then(|detection| detection_event(tools, &cluster, detection)) {
-        commit(tools, term, note).await;
+    if let Some(note) = repairs.as_ref().and_then(|detection| detection_event(context, &cluster, detection)) {
+        commit(context, term, note).await;
     }
     let mut hooks = Vec::new();
     for occasion in repairs.iter().chain([&occasion]) {
-        let selected = tools.read(|state| pre_hooks::selected(state, id, occasion.kind));
+        let selected = context.read(|state| pre_hooks::selected(state, id, occasion.kind));
         hooks.extend(selected.into_iter().map(|hook| (hook, occasion)));
     }
     if !hooks.is_empty() {
-        tools.read(|state| dry_run(state, change, tools.node_id(), term))?;
+        context.read(|state| dry_run(state, change, context.node_id(), term))?;
     }
     for (hook, occasion) in hooks {
-        let result = run(tools, &hook, &cluster, occasion).await;
+        let result = run(context, &hook, &cluster, occasion).await;
         if let Some(alert) = judge(&hook, occasion.kind, id, result)? {
-            commit(tools, term, alert).await;
+            commit(context, term, alert).await;
         }
     }
     Ok(())
@@ -58,16 +58,16 @@ fn dry_run(state: &State, change: &Change, node: u64, term: u64) -> Result<(), R
     }
 }
 
-async fn commit(tools: &Tools, term: u64, note: Change) {
-    if let Err(error) = tools.group.propose(term, note, SELF, None).await {
+async fn commit(context: &Tools, term: u64, note: Change) {
+    if let Err(error) = context.group.propose(term, note, SELF, None).await {
         tracing::info!(%error, "could not commit the event about a pre-hook");
     }
 }
 
 /// Returns the `failure_detected` event, if a sink selects it. Otherwise it would only lengthen the failover.
-pub fn detection_event(tools: &Tools, cluster: &Cluster, detection: &Occasion) -> Option<Change> {
+pub fn detection_event(context: &Tools, cluster: &Cluster, detection: &Occasion) -> Option<Change> {
     let kind = EventKind::FailureDetected;
-    let is_selected = tools.read(|state| {
+    let is_selected = context.read(|state| {
         state.feature_level >= DESIRED_STATE_LEVEL
             && state.policy.sinks.values().any(|sink| sink.events.contains(&kind.name()))
     });
@@ -81,17 +81,17 @@ pub fn detection_event(tools: &Tools, cluster: &Cluster, detection: &Occasion) -
 
 /// Runs one hook within its timeout.
 pub fn run(
-    tools: &Tools,
+    context: &Tools,
     hook: &PreHook,
     cluster: &Cluster,
     occasion: &Occasion,
 ) -> BoxFuture<'static, Said> {
-    let host = &tools.ports.host;
-    let input = tools.read(|state| occasion.input(state, cluster, host.wall_ms()));
+    let host = &context.ports.host;
+    let input = context.read(|state| occasion.input(state, cluster, host.wall_ms()));
     tracing::info!(cluster = %cluster.id, command = hook.command, event = input.event.kind, "running a pre-hook");
-    let (tools, running, timeout_ms) = (tools.clone(), host.ask(&hook.command, input), hook.timeout_ms);
+    let (context, running, timeout_ms) = (context.clone(), host.ask(&hook.command, input), hook.timeout_ms);
     async move {
-        let result = tools.within(Duration::from_millis(timeout_ms), running).await;
+        let result = context.within(Duration::from_millis(timeout_ms), running).await;
         result.unwrap_or_else(|| Said::Nothing(format!("timed out after {timeout_ms} ms")))
     }
     .boxed()

@@ -44,9 +44,10 @@ pub trait Tell: Send + Sync + 'static {
 }
 
 /// Starts the publisher task. It is idle while another node is the leader or the policy has no sinks.
-pub fn publish(tools: Tools, transport: Arc<dyn Tell>) {
-    let spawner = tools.clone();
-    spawner.start(Publisher { tools, outlets: transport, at_work: BTreeMap::new(), of: (0, 0) }.run());
+pub fn publish(context: Tools, transport: Arc<dyn Tell>) {
+    let spawner = context.clone();
+    spawner
+        .start(Publisher { tools: context, outlets: transport, at_work: BTreeMap::new(), of: (0, 0) }.run());
 }
 
 struct Publisher {

@@ -107,14 +107,14 @@ impl Deliveries {
     }
 
     pub(super) async fn run(mut self) {
-        let tools = self.teller.tools.clone();
-        let mut applied = tools.ports.log.applied();
+        let context = self.teller.tools.clone();
+        let mut applied = context.ports.log.applied();
         let concurrency = if self.teller.sink.hooks().is_empty() { 1 } else { LIST_CONCURRENCY };
         let mut running = FuturesUnordered::new();
         loop {
             applied.mark_unchanged();
-            let now_ms = tools.now_ms();
-            let due = tools.read(|state| {
+            let now_ms = context.now_ms();
+            let due = context.read(|state| {
                 self.enqueue(state);
                 self.first_due(state, now_ms).filter(|_| running.len() < concurrency)
             });
@@ -125,7 +125,7 @@ impl Deliveries {
                 _ if self.expire_at_ms <= now_ms => self.expire_problems(now_ms).await,
                 _ => {
                     let until_ms = due.map_or(self.expire_at_ms, |(due_ms, _)| due_ms.min(self.expire_at_ms));
-                    let changed = tools.within(Duration::from_millis(until_ms - now_ms), applied.changed());
+                    let changed = context.within(Duration::from_millis(until_ms - now_ms), applied.changed());
                     tokio::select! {
                         biased;
                         Some(delivery) = running.next() => self.put_back(delivery),
@@ -243,15 +243,15 @@ impl Teller {
 
     /// Goes through the recipients in order, until all are done or one has to wait for a retry.
     async fn deliver(&self, delivery: &mut Delivery) {
-        let (tools, event) = (self.tools.clone(), delivery.next.id);
+        let (context, event) = (self.tools.clone(), delivery.next.id);
         while let Some(recipient) = delivery.recipients.front().cloned() {
             let to = &recipient.sink.to;
-            if tools.read(|state| delivery.is_superseded(state)) {
+            if context.read(|state| delivery.is_superseded(state)) {
                 tracing::info!(sink = self.name, %event, "a newer primary supersedes the notification of {to}");
                 delivery.finish_recipient();
                 continue;
             }
-            let began_ms = tools.now_ms();
+            let began_ms = context.now_ms();
             let Err(mut error) = self.attempt(&recipient, delivery.next.clone()).await else {
                 delivery.finish_recipient();
                 continue;
