@@ -73,20 +73,20 @@ struct Reconciler {
 }
 
 /// Reconciles until the task is aborted, which the leader does when its term ends. Running intents are aborted with it.
-pub(super) async fn run(tools: Tools, observer: ObserverHandle, leader: LeaderHandle, term: u64) {
-    let mut applied = tools.ports.log.applied();
+pub(super) async fn run(context: Tools, observer: ObserverHandle, leader: LeaderHandle, term: u64) {
+    let mut applied = context.ports.log.applied();
     let (outcomes, mut ended) = mpsc::unbounded_channel();
     let mut this = Reconciler {
-        worker: Worker::new(tools.clone(), observer, leader, term),
+        worker: Worker::new(context.clone(), observer, leader, term),
         memory: Memory::default(),
         schedule: Schedule::default(),
-        seen_index: tools.ports.log.applied_now(),
+        seen_index: context.ports.log.applied_now(),
         outcomes,
         running: JoinSet::new(),
     };
     this.schedule.add(None, 0);
     loop {
-        while let Some(scope) = this.schedule.take_due(tools.now_ms()) {
+        while let Some(scope) = this.schedule.take_due(context.now_ms()) {
             match scope {
                 Some(id) => this.cluster_pass(id).await,
                 None => this.group_pass(),
@@ -94,12 +94,12 @@ pub(super) async fn run(tools: Tools, observer: ObserverHandle, leader: LeaderHa
         }
         while this.running.try_join_next().is_some() {}
         let wait_ms =
-            this.schedule.next_ms().map_or(GROUP_INTERVAL_MS, |at_ms| at_ms.saturating_sub(tools.now_ms()));
+            this.schedule.next_ms().map_or(GROUP_INTERVAL_MS, |at_ms| at_ms.saturating_sub(context.now_ms()));
         tokio::select! {
             biased;
             Some((key, outcome)) = ended.recv() => this.finish(key, outcome),
             Ok(()) = applied.changed() => this.schedule_changed(),
-            () = tools.sleep(Duration::from_millis(wait_ms)) => {}
+            () = context.sleep(Duration::from_millis(wait_ms)) => {}
         }
     }
 }
@@ -107,23 +107,23 @@ pub(super) async fn run(tools: Tools, observer: ObserverHandle, leader: LeaderHa
 impl Reconciler {
     /// Schedules the clusters that new log entries changed. A cluster in a recovery is left alone until that ends.
     fn schedule_changed(&mut self) {
-        let (tools, seen_index) = (&self.worker.tools, self.seen_index);
-        let (changed, newest): (BTreeSet<ClusterId>, u64) = tools.read(|state| {
+        let (context, seen_index) = (&self.worker.tools, self.seen_index);
+        let (changed, newest): (BTreeSet<ClusterId>, u64) = context.read(|state| {
             let events = state.audit.iter().rev().take_while(|entry| entry.index > seen_index);
             let clusters = events.filter_map(|entry| state.clusters.get(entry.cluster.as_ref()?));
             let idle = clusters.filter(|cluster| cluster.slot.is_none()).map(|cluster| cluster.id.clone());
             (idle.collect(), state.audit.back().map_or(0, |entry| entry.index))
         });
         self.seen_index = newest.max(seen_index);
-        let now_ms = tools.now_ms();
+        let now_ms = context.now_ms();
         changed.into_iter().for_each(|id| self.schedule.add(Some(id), now_ms));
     }
 
     async fn cluster_pass(&mut self, id: ClusterId) {
-        let tools = self.worker.tools.clone();
+        let context = self.worker.tools.clone();
         let snapshot = self.worker.observer.look(id.clone()).await.unwrap_or_default();
-        let (node, now_ms) = (tools.node_id(), tools.now_ms());
-        let pass = tools.read(|state| {
+        let (node, now_ms) = (context.node_id(), context.now_ms());
+        let pass = context.read(|state| {
             let cluster = state.clusters.get(&id)?;
             if snapshot.is_behind(state, cluster) {
                 return Some((Vec::new(), OBSERVER_INTERVAL_MS));
@@ -148,18 +148,18 @@ impl Reconciler {
     }
 
     fn group_pass(&mut self) {
-        let tools = self.worker.tools.clone();
-        let (membership, now_ms) = (tools.ports.log.membership(), tools.now_ms());
+        let context = self.worker.tools.clone();
+        let (membership, now_ms) = (context.ports.log.membership(), context.now_ms());
         let placed =
             membership.nodes.iter().filter_map(|(node, info)| Some((*node, info.datacenter.clone()?)));
         let view = GroupView {
-            node: tools.node_id(),
+            node: context.node_id(),
             voters: &membership.voters,
             datacenters: &placed.collect(),
-            log_now_ms: tools.group.log_now_ms(self.worker.term),
+            log_now_ms: context.group.log_now_ms(self.worker.term),
             now_ms,
         };
-        let (intents, is_starting) = tools.read(|state| {
+        let (intents, is_starting) = context.read(|state| {
             // Schedule the clusters that existed before this term, and any whose events were trimmed before
             // they were seen.
             let unscheduled = state.clusters.keys().map(|id| Some(id.clone()));

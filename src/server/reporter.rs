@@ -25,15 +25,15 @@ const REPORT: Duration = Duration::from_millis(500);
 const REPORTS: usize = 32;
 
 /// Starts the reporter.
-pub fn report(tools: Tools, leader: LeaderHandle, fencer: Fencer, events: mpsc::Receiver<Sighting>) {
+pub fn report(context: Tools, leader: LeaderHandle, fencer: Fencer, events: mpsc::Receiver<Sighting>) {
     let reporter = Reporter {
-        tools: tools.clone(),
+        tools: context.clone(),
         leader,
         fencer,
         under_way: Arc::new(Semaphore::new(REPORTS)),
         heard: Heard::default(),
     };
-    tools.start(reporter.run(events));
+    context.start(reporter.run(events));
 }
 
 struct Reporter {
@@ -78,19 +78,19 @@ impl Reporter {
         }
         let permit = self.under_way.clone().try_acquire_owned();
         let (Some(leader_id), Ok(permit)) = (leadership.leader, permit) else { return };
-        let (tools, leader_clock) = (self.tools.clone(), self.heard.clone());
+        let (context, leader_clock) = (self.tools.clone(), self.heard.clone());
         self.tools.start(async move {
             let _permit = permit;
             // Send the verdict again if the leader could not date it, because this node had no timestamp from
             // the current term.
             for _ in 0..2 {
                 let judged = leader_clock.date(judged_ms);
-                let report = tools.ports.peers.report(leader_id, verdict.clone(), judged);
-                let Some(Ok(Some(stamp))) = tools.within(REPORT, report).await else {
+                let report = context.ports.peers.report(leader_id, verdict.clone(), judged);
+                let Some(Ok(Some(stamp))) = context.within(REPORT, report).await else {
                     tracing::debug!(leader_id, "could not report a verdict to the leader");
                     return;
                 };
-                leader_clock.take(stamp, tools.boottime_ms());
+                leader_clock.take(stamp, context.boottime_ms());
                 if judged.is_some_and(|judged| judged.stamp.term == stamp.term) {
                     return;
                 }

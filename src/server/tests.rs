@@ -75,8 +75,8 @@ fn driven(world: &std::sync::Arc<World>) -> (u64, Driven) {
     else {
         panic!("not started")
     };
-    let tools = Tools::new(world.ports());
-    (id, driver::drive(tools, world.recovery(id), (1, Instant::now()), Default::default(), false))
+    let context = Tools::new(world.ports());
+    (id, driver::drive(context, world.recovery(id), (1, Instant::now()), Default::default(), false))
 }
 
 /// P1. An undisturbed driver reaches the `drain` step.

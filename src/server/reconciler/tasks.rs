@@ -59,8 +59,8 @@ impl From<Hindered> for Outcome {
 }
 
 impl Worker {
-    pub fn new(tools: Tools, observer: ObserverHandle, leader: LeaderHandle, term: u64) -> Self {
-        Self { tools, observer, term, leader, queries: Arc::new(Semaphore::new(QUERIES_AT_ONCE)) }
+    pub fn new(context: Tools, observer: ObserverHandle, leader: LeaderHandle, term: u64) -> Self {
+        Self { tools: context, observer, term, leader, queries: Arc::new(Semaphore::new(QUERIES_AT_ONCE)) }
     }
 
     pub async fn perform(&self, cluster: Option<&ClusterId>, task: Task) -> Outcome {
