@@ -1,48 +1,17 @@
 //! Converts failures to gRPC statuses. Each has a canonical code, a one-sentence message, and a
 //! `google.rpc.ErrorInfo` in `grpc-status-details-bin` with a stable reason and metadata.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Duration};
 
-use prost::Message;
 use tonic::{Code, Status};
+pub use tonic_types::pb::ErrorInfo;
+use tonic_types::{ErrorDetail, RetryInfo, StatusExt as _};
 
 use super::backend::{Failure, GroupTrouble, ServerTrouble};
 use crate::{core::refusal::Refusal, model::words::is_plain, proto::v1 as pb};
 
 /// The `ErrorInfo` domain of every reason.
 pub const DOMAIN: &str = "quorate";
-
-/// `google.rpc.Status`.
-#[derive(Clone, PartialEq, Message)]
-struct RpcStatus {
-    #[prost(int32, tag = "1")]
-    code: i32,
-    #[prost(string, tag = "2")]
-    message: String,
-    #[prost(message, repeated, tag = "3")]
-    details: Vec<prost_types::Any>,
-}
-
-/// `google.rpc.ErrorInfo`.
-#[derive(Clone, PartialEq, Message)]
-pub struct ErrorInfo {
-    /// The stable upper-case name of the error.
-    #[prost(string, tag = "1")]
-    pub reason: String,
-    /// Always `quorate`.
-    #[prost(string, tag = "2")]
-    pub domain: String,
-    /// Details of the error, by name.
-    #[prost(map = "string, string", tag = "3")]
-    pub metadata: HashMap<String, String>,
-}
-
-/// `google.rpc.RetryInfo`.
-#[derive(Clone, PartialEq, Message)]
-struct RetryInfo {
-    #[prost(message, optional, tag = "1")]
-    retry_delay: Option<prost_types::Duration>,
-}
 
 /// The maximum sizes of a status message and of all its metadata, in bytes. Both travel in headers, of which
 /// clients accept about 16 KB. Percent-encoding can triple the message, and base64 makes its copy in the
@@ -79,30 +48,15 @@ pub fn status(
     metadata: Vec<(&str, String)>,
     retry_ms: Option<u64>,
 ) -> Status {
-    let text = cut(text.into(), TEXT_MAX);
-    let info =
-        ErrorInfo { reason: reason.to_owned(), domain: DOMAIN.to_owned(), metadata: cut_numbers(metadata) };
-    let mut details = vec![any("google.rpc.ErrorInfo", &info)];
-    if let Some(ms) = retry_ms {
-        let delay = prost_types::Duration {
-            seconds: i64::try_from(ms / 1_000).unwrap_or(i64::MAX),
-            nanos: (ms % 1_000) as i32 * 1_000_000,
-        };
-        details.push(any("google.rpc.RetryInfo", &RetryInfo { retry_delay: Some(delay) }));
-    }
-    let whole = RpcStatus { code: code as i32, message: text.clone(), details };
-    Status::with_details(code, text, whole.encode_to_vec().into())
-}
-
-fn any(name: &str, message: &impl Message) -> prost_types::Any {
-    prost_types::Any { type_url: format!("type.googleapis.com/{name}"), value: message.encode_to_vec() }
+    let info = ErrorDetail::from(tonic_types::ErrorInfo::new(reason, DOMAIN, cut_numbers(metadata)));
+    let retry = retry_ms.map(|ms| ErrorDetail::from(RetryInfo::new(Some(Duration::from_millis(ms)))));
+    Status::with_error_details_vec(code, cut(text.into(), TEXT_MAX), [info].into_iter().chain(retry))
 }
 
 /// Returns the `ErrorInfo` of a status, if it has one.
 pub fn error_info(status: &Status) -> Option<ErrorInfo> {
-    let whole = RpcStatus::decode(status.details()).ok()?;
-    let info = whole.details.iter().find(|d| d.type_url.ends_with("/google.rpc.ErrorInfo"))?;
-    ErrorInfo::decode(info.value.as_slice()).ok()
+    let tonic_types::ErrorInfo { reason, domain, metadata } = status.get_details_error_info()?;
+    Some(ErrorInfo { reason, domain, metadata })
 }
 
 /// Returns the error for an invalid field of a request.
@@ -297,5 +251,24 @@ fn numbers(refusal: &Refusal) -> Vec<(&'static str, String)> {
         Refusal::FeatureLevel { needs, has } => {
             vec![("needs", needs.to_string()), ("has", has.to_string())]
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The expected bytes are those that the first release sends.
+    #[test]
+    fn error_details_keep_their_encoding() {
+        let status = status(Code::Unavailable, "R", "t", vec![("k", "v".into())], Some(1_500));
+        let expected = [
+            &b"\x08\x0e\x12\x01t"[..],
+            b"\x1a\x40\x0a\x28type.googleapis.com/google.rpc.ErrorInfo",
+            b"\x12\x14\x0a\x01R\x12\x07quorate\x1a\x06\x0a\x01k\x12\x01v",
+            b"\x1a\x36\x0a\x28type.googleapis.com/google.rpc.RetryInfo",
+            b"\x12\x0a\x0a\x08\x08\x01\x10\x80\xca\xb5\xee\x01",
+        ];
+        assert_eq!(status.details(), expected.concat());
     }
 }
