@@ -39,6 +39,8 @@ use crate::session::{Account, FactsReader, Reading, Session};
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// How long a stopping prober waits for a pending response, so that it can close the connection cleanly.
 const GOODBYE_WITHIN: Duration = Duration::from_millis(200);
+
+/// The state of the persistent connection.
 enum Held {
     None,
     Idle(Session),

@@ -9,8 +9,7 @@ use crate::{
 };
 
 /// The number of probes that sample after the position stopped advancing. The second one covers MariaDB,
-/// whose position moves once more when a
-/// commit begins to hang.
+/// whose position moves once more when a commit begins to hang.
 const SAMPLES: u8 = 2;
 /// Probes between two readings of the transactions' sizes. InnoDB only refreshes that list after 100 ms without a reader.
 const SIZES_EVERY: u8 = 4;
