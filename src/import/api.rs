@@ -1,13 +1,13 @@
 //! Reads orchestrator's state from its HTTP API.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use serde_json::Value;
 
 use super::{Downtime, State, server};
 use crate::{
     model::civil,
-    wire::http::{Ask, ask},
+    wire::http::{Answer, Ask, ask},
 };
 
 /// The largest response. A fleet of ten thousand servers takes about 40 MB.
@@ -51,17 +51,16 @@ pub async fn read(url: &str) -> Result<State, String> {
         state.clusters.entry(text(&instance, "ClusterName")).or_default().servers.push(address);
     }
     for name in state.clusters.keys() {
-        let pools = match node.get(&format!("cluster-pool-instances/{name}")).await {
-            Ok(pools) => pools,
-            // orchestrator treats reading the pools as a change, so it refuses when it is read-only or the user is.
-            Err(why) if why.contains("Unauthorized") => {
-                let warning = "pools were skipped because a read-only orchestrator does not list them; use \
-                     --sqlite or --mysql to import them";
-                state.warnings.push(warning.to_owned());
-                break;
-            }
-            Err(why) => return Err(why),
-        };
+        let path = format!("cluster-pool-instances/{name}");
+        let response = node.request(&path).await?;
+        // orchestrator treats reading the pools as a change, so it refuses when it is read-only or the user is.
+        if is_unauthorized(&response) {
+            let warning = "pools were skipped because a read-only orchestrator does not list them; use \
+                           --sqlite or --mysql to import them";
+            state.warnings.push(warning.to_owned());
+            break;
+        }
+        let pools = parse_json(&path, response)?;
         for (pool, members) in pools["Details"].as_object().into_iter().flatten() {
             let members = members.as_array().into_iter().flatten().filter_map(key);
             state.pools.entry(pool.clone()).or_default().extend(members);
@@ -89,17 +88,13 @@ impl Node {
         }
     }
 
-    async fn get(&self, path: &str) -> Result<Value, String> {
+    async fn request(&self, path: &str) -> Result<Answer, String> {
         let (url, headers) = (format!("{}/{path}", self.url), self.headers.clone());
-        let answer =
-            ask(Ask { method: Method::GET, url, headers, body: Vec::new(), ca: None, most: MOST }).await?;
-        let body = answer.taken().map_err(|error| format!("/api/{path}: {error}"))?;
-        serde_json::from_slice(&body)
-            .map_err(|error| format!("the response of /api/{path} is not JSON: {error}"))
+        ask(Ask { method: Method::GET, url, headers, body: Vec::new(), ca: None, most: MOST }).await
     }
 
     async fn list(&self, path: &str) -> Result<Vec<Value>, String> {
-        match self.get(path).await? {
+        match parse_json(path, self.request(path).await?)? {
             Value::Array(all) => Ok(all),
             // Go encodes an empty list as null.
             Value::Null => Ok(Vec::new()),
@@ -109,6 +104,19 @@ impl Node {
             )),
         }
     }
+}
+
+fn parse_json(path: &str, response: Answer) -> Result<Value, String> {
+    let body = response.taken().map_err(|error| format!("/api/{path}: {error}"))?;
+    serde_json::from_slice(&body).map_err(|error| format!("the response of /api/{path} is not JSON: {error}"))
+}
+
+/// Returns whether orchestrator refused a request for lack of permission. It usually reports that as status 500 with the
+/// message `Unauthorized`.
+fn is_unauthorized(response: &Answer) -> bool {
+    let status = response.status;
+    status == StatusCode::UNAUTHORIZED
+        || !status.is_success() && String::from_utf8_lossy(&response.body).contains("Unauthorized")
 }
 
 fn text(object: &Value, name: &str) -> String {
@@ -129,7 +137,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_only_orchestrator_is_read_without_its_pools() {
-        use axum::http::{StatusCode, Uri};
+        use axum::http::Uri;
         let answer = async |uri: Uri| match uri.path() {
             "/api/clusters-info" => {
                 (StatusCode::OK, r#"[{"ClusterName": "db1:3306", "ClusterAlias": "s1"}]"#)

@@ -1,236 +1,149 @@
-//! Tables of a SQLite file, read whole: as much of its format (sqlite.org/fileformat2.html) as that takes. A file that breaks off or
-//! points in circles ends with a sentence.
+//! Reads whole tables from a SQLite file, without changing it or creating files next to it.
 
-use std::{fs, path::Path};
+use std::{fs, io, os::unix::ffi::OsStrExt as _, path::Path};
 
-const MAGIC: &[u8] = b"SQLite format 3\0";
-/// Deepest tree of pages.
-const DEPTH_MAX: usize = 20;
+use rusqlite::{Connection, ErrorCode, OpenFlags, types::ValueRef};
 
-/// A file.
-pub struct Database {
-    bytes: Vec<u8>,
-    page: usize,
-    /// Bytes of a page that hold something.
-    usable: usize,
+/// The reason why a file cannot be read. The caller adds the file's name to the message.
+#[derive(Debug, thiserror::Error)]
+pub enum SqliteError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("not a regular file")]
+    NotAFile,
+    #[error(
+        "its `-wal` file is not empty, so orchestrator is still running or was killed. Stop it, or run `sqlite3 FILE \
+         'PRAGMA wal_checkpoint(TRUNCATE)'` to move the pending changes into the database file"
+    )]
+    PendingWal,
+    #[error("not a SQLite database")]
+    NotADatabase,
+    #[error("the SQLite database is corrupt or truncated: {0}")]
+    Corrupt(rusqlite::Error),
+    #[error("cannot read the SQLite database: {0}")]
+    Other(rusqlite::Error),
 }
 
-/// A row's values as texts; NULL is an empty one.
-type Row = Vec<String>;
+impl From<rusqlite::Error> for SqliteError {
+    fn from(error: rusqlite::Error) -> Self {
+        match error.sqlite_error_code() {
+            Some(ErrorCode::NotADatabase) => Self::NotADatabase,
+            Some(ErrorCode::DatabaseCorrupt) => Self::Corrupt(error),
+            _ => Self::Other(error),
+        }
+    }
+}
+
+/// A SQLite file that is open for reading.
+pub struct Database(Connection);
 
 impl Database {
-    /// Opens one that nobody is writing.
-    pub fn open(file: &Path) -> Result<Self, String> {
-        let mut log = file.as_os_str().to_owned();
-        log.push("-wal");
-        if fs::metadata(&log).is_ok_and(|log| log.len() > 0) {
-            return Err(format!(
-                "{} is not empty: orchestrator has the file open, or was killed. Stop it, or let `sqlite3 FILE 'PRAGMA \
-                 wal_checkpoint(TRUNCATE)'` put everything into the file",
-                log.to_string_lossy()
-            ));
+    /// Opens a file that no process is writing. A corrupt file is detected by [`Self::table`].
+    pub fn open(file: &Path) -> Result<Self, SqliteError> {
+        if !fs::metadata(file)?.is_file() {
+            return Err(SqliteError::NotAFile);
         }
-        let bytes = fs::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
-        Self::new(bytes).ok_or_else(|| format!("{} is no SQLite file in UTF-8", file.display()))
-    }
-
-    fn new(bytes: Vec<u8>) -> Option<Self> {
-        let number =
-            |at: usize| Some(usize::from(u16::from_be_bytes(bytes.get(at..at + 2)?.try_into().ok()?)));
-        let page = match number(16)? {
-            1 => 65_536,
-            page => page,
-        };
-        let usable = page.checked_sub(usize::from(*bytes.get(20)?))?;
-        let is_one =
-            bytes.starts_with(MAGIC) && page >= 512 && usable >= 480 && bytes.get(56..60)? == [0, 0, 0, 1];
-        is_one.then_some(Self { bytes, page, usable })
-    }
-
-    /// These columns of all rows of a table; a table that there is not has none, a column neither.
-    pub fn table(&self, name: &str, columns: &[&str]) -> Result<Vec<Row>, String> {
-        let broken = || format!("table {name} of the SQLite file is broken");
-        let schema = self.rows(1).ok_or_else(broken)?;
-        let is_it = |row: &&Row| {
-            row.first().is_some_and(|kind| kind == "table") && row.get(1).is_some_and(|n| n == name)
-        };
-        let Some(table) = schema.iter().find(is_it) else { return Ok(Vec::new()) };
-        let root = table.get(3).and_then(|root| root.parse().ok()).ok_or_else(broken)?;
-        let known = names(table.get(4).map_or("", String::as_str));
-        let places: Vec<Option<usize>> =
-            columns.iter().map(|column| known.iter().position(|name| name == column)).collect();
-        let rows = self.rows(root).ok_or_else(broken)?;
-        let value =
-            |row: &Row, place: &Option<usize>| place.and_then(|at| row.get(at).cloned()).unwrap_or_default();
-        Ok(rows.iter().map(|row| places.iter().map(|place| value(row, place)).collect()).collect())
-    }
-
-    fn rows(&self, root: usize) -> Option<Vec<Row>> {
-        let mut rows = Vec::new();
-        let mut left = self.bytes.len() / self.page + 1;
-        self.collect(root, 0, &mut left, &mut rows)?;
-        Some(rows)
-    }
-
-    fn collect(&self, number: usize, depth: usize, left: &mut usize, rows: &mut Vec<Row>) -> Option<()> {
-        *left = left.checked_sub(1).filter(|_| depth < DEPTH_MAX)?;
-        let start = number.checked_sub(1)?.checked_mul(self.page)?;
-        let page = self.bytes.get(start..start + self.page)?;
-        // The first page begins with the file's own head.
-        let head = if number == 1 { 100 } else { 0 };
-        let short = |at: usize| Some(usize::from(u16::from_be_bytes(page.get(at..at + 2)?.try_into().ok()?)));
-        let long = |at: usize| Some(u32::from_be_bytes(page.get(at..at + 4)?.try_into().ok()?) as usize);
-        let cells = short(head + 3)?;
-        match page.get(head)? {
-            0x0d => {
-                for cell in 0..cells {
-                    rows.push(self.row(page, short(head + 8 + cell * 2)?)?);
-                }
-            }
-            0x05 => {
-                for cell in 0..cells {
-                    self.collect(long(short(head + 12 + cell * 2)?)?, depth + 1, left, rows)?;
-                }
-                self.collect(long(head + 8)?, depth + 1, left, rows)?;
-            }
-            _ => return None,
+        // SQLite reports every failure to open a file alike, so a missing permission is detected here.
+        fs::File::open(file)?;
+        let file = fs::canonicalize(file)?;
+        let mut wal = file.as_os_str().to_owned();
+        wal.push("-wal");
+        if fs::metadata(&wal).is_ok_and(|wal| wal.len() > 0) {
+            return Err(SqliteError::PendingWal);
         }
-        Some(())
+        // Even a read-only connection creates `-wal` and `-shm` files for a database in WAL mode, as orchestrator's is.
+        // `immutable` prevents that, but also ignores the WAL, which is why it must be empty.
+        let path: String = file.as_os_str().as_bytes().iter().map(|byte| percent_encode(*byte)).collect();
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
+        Ok(Self(Connection::open_with_flags(format!("file://{path}?immutable=1"), flags)?))
     }
 
-    fn row(&self, page: &[u8], at: usize) -> Option<Row> {
-        let (size, at) = varint(page, at)?;
-        let (_, at) = varint(page, at)?;
-        let size = usize::try_from(size).ok()?;
-        let most = self.usable - 35;
-        if size <= most {
-            return record(page.get(at..at.checked_add(size)?)?);
+    /// Returns the given columns of every row as text. The schema differs between orchestrator's versions, so a missing
+    /// table has no rows, and a missing column is empty, like NULL.
+    pub fn table(&self, name: &str, columns: &[&str]) -> Result<Vec<Vec<String>>, SqliteError> {
+        if !self
+            .0
+            .prepare("SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = ?1")?
+            .exists([name])?
+        {
+            return Ok(Vec::new());
         }
-        // What does not fit lies on further pages, each with the number of the next.
-        let least = (self.usable - 12) * 32 / 255 - 23;
-        let rest = least + (size - least) % (self.usable - 4);
-        let here = if rest <= most { rest } else { least };
-        let mut bytes = page.get(at..at + here)?.to_vec();
-        let mut next = page.get(at + here..at + here + 4)?;
-        while bytes.len() < size {
-            let number = u32::from_be_bytes(next.try_into().ok()?) as usize;
-            let start = number.checked_sub(1)?.checked_mul(self.page)?;
-            let page = self.bytes.get(start..start + self.usable)?;
-            next = &page[..4];
-            let take = (size - bytes.len()).min(self.usable - 4);
-            bytes.extend_from_slice(&page[4..4 + take]);
-        }
-        record(&bytes)
+        let mut statement = self.0.prepare(&format!("SELECT * FROM \"{name}\" NOT INDEXED"))?;
+        let indexes: Vec<_> = columns.iter().map(|column| statement.column_index(column).ok()).collect();
+        let rows = statement.query_map([], |row| {
+            let value = |index: &Option<usize>| index.map_or(Ok(ValueRef::Null), |index| row.get_ref(index));
+            indexes.iter().map(|index| value(index).map(to_text)).collect()
+        })?;
+        Ok(rows.collect::<Result<_, _>>()?)
     }
 }
 
-/// Seven bits a byte, all eight of the ninth.
-fn varint(bytes: &[u8], at: usize) -> Option<(u64, usize)> {
-    let mut value = 0_u64;
-    for n in 0..9 {
-        let byte = *bytes.get(at + n)?;
-        if n == 8 {
-            return Some((value << 8 | u64::from(byte), at + 9));
-        }
-        value = value << 7 | u64::from(byte & 0x7f);
-        if byte < 0x80 {
-            return Some((value, at + n + 1));
-        }
+fn percent_encode(byte: u8) -> String {
+    if byte.is_ascii_alphanumeric() || byte == b'/' {
+        char::from(byte).into()
+    } else {
+        format!("%{byte:02X}")
     }
-    None
 }
 
-fn record(bytes: &[u8]) -> Option<Row> {
-    let (size, mut at) = varint(bytes, 0)?;
-    let mut body = usize::try_from(size).ok()?;
-    let head = body;
-    let mut values = Vec::new();
-    while at < head {
-        let (kind, next) = varint(bytes, at)?;
-        let length = match kind {
-            0 | 8 | 9 => 0,
-            1..=4 => kind as usize,
-            5 => 6,
-            6 | 7 => 8,
-            10 | 11 => return None,
-            kind => usize::try_from((kind - 12) / 2).ok()?,
-        };
-        let value = bytes.get(body..body.checked_add(length)?)?;
-        values.push(match kind {
-            0 => String::new(),
-            8 | 9 => (kind - 8).to_string(),
-            1..=6 => integer(value).to_string(),
-            7 => f64::from_be_bytes(value.try_into().ok()?).to_string(),
-            _ => String::from_utf8_lossy(value).into_owned(),
-        });
-        (at, body) = (next, body + length);
+fn to_text(value: ValueRef<'_>) -> String {
+    match value {
+        ValueRef::Null => String::new(),
+        ValueRef::Integer(number) => number.to_string(),
+        ValueRef::Real(number) => number.to_string(),
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => String::from_utf8_lossy(bytes).into_owned(),
     }
-    Some(values)
-}
-
-fn integer(bytes: &[u8]) -> i64 {
-    let negative = bytes.first().is_some_and(|byte| byte & 0x80 != 0);
-    bytes.iter().fold(if negative { -1 } else { 0 }, |value, byte| value << 8 | i64::from(*byte))
-}
-
-/// Names of the columns, from the statement that made the table.
-fn names(statement: &str) -> Vec<String> {
-    let inside =
-        statement.split_once('(').map_or("", |(_, rest)| rest.rsplit_once(')').map_or(rest, |(in_, _)| in_));
-    let (mut parts, mut depth) = (vec![String::new()], 0);
-    for c in inside.chars() {
-        match c {
-            '(' => depth += 1,
-            ')' => depth -= 1,
-            ',' if depth == 0 => {
-                parts.push(String::new());
-                continue;
-            }
-            _ => {}
-        }
-        if let Some(part) = parts.last_mut() {
-            part.push(c);
-        }
-    }
-    let first = |part: &String| {
-        part.split_whitespace().next().map(|word| word.trim_matches(['`', '"', '[', ']']).to_owned())
-    };
-    let is_column = |word: &String| {
-        !["PRIMARY", "UNIQUE", "CHECK", "FOREIGN", "CONSTRAINT", "KEY"]
-            .contains(&word.to_ascii_uppercase().as_str())
-    };
-    parts.iter().filter_map(first).filter(is_column).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn columns_are_found_in_the_statement() {
-        let made = "CREATE TABLE t (\n host varchar(128) NOT NULL, `port` int DEFAULT (1, 2), PRIMARY KEY (host, port)\n, rule text)";
-        assert_eq!(names(made), ["host", "port", "rule"]);
+    /// Creates a database in WAL mode. Its changes stay in the WAL until the returned connection is closed.
+    fn create(file: &Path) -> Connection {
+        let connection = Connection::open(file).unwrap();
+        let sql = "PRAGMA journal_mode = WAL;
+            CREATE TABLE servers (host TEXT, port INT, note TEXT, PRIMARY KEY (host, port));
+            INSERT INTO servers VALUES ('b', 3306, NULL), ('a', 3307, hex(zeroblob(10000)))";
+        connection.execute_batch(sql).unwrap();
+        connection
+    }
+
+    fn read(file: &Path) -> Result<Vec<Vec<String>>, SqliteError> {
+        Database::open(file)?.table("servers", &["port", "host", "missing", "note"])
     }
 
     #[test]
-    fn numbers_are_read_in_every_length() {
-        assert_eq!(varint(&[0x81, 0x01], 0), Some((129, 2)));
-        assert_eq!(varint(&[0xff; 9], 0), Some((u64::MAX, 9)));
-        assert_eq!(varint(&[0x81], 0), None);
-        assert_eq!((integer(&[0xff, 0xfe]), integer(&[0x01, 0x00])), (-2, 256));
+    fn tables_are_read_without_changing_or_creating_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("state ?mode=rwc#%41ä.db");
+        drop(create(&file));
+        let before = fs::read(&file).unwrap();
+        assert_eq!(read(&file).unwrap(), [["3306", "b", "", ""], ["3307", "a", "", &"0".repeat(20_000)]]);
+        let database = Database::open(&file).unwrap();
+        assert!(database.table("missing", &["host"]).unwrap().is_empty());
+        assert_eq!(fs::read(&file).unwrap(), before);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
     #[test]
-    fn a_file_that_breaks_off_ends_with_a_sentence() {
-        assert!(Database::new(b"SQLite format 3\0".to_vec()).is_none());
-        let mut bytes = vec![0; 1_024];
-        bytes[..16].copy_from_slice(MAGIC);
-        bytes[16..18].copy_from_slice(&512_u16.to_be_bytes());
-        bytes[59] = 1;
-        // A page that names itself as what lies below it.
-        bytes[100] = 0x05;
-        bytes[111] = 1;
-        let file = Database::new(bytes).unwrap();
-        assert!(file.table("t", &["a"]).unwrap_err().contains("is broken"));
+    fn bad_files_are_refused_with_their_cause() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("state.db");
+        assert!(
+            matches!(read(&file), Err(SqliteError::Io(error)) if error.kind() == io::ErrorKind::NotFound)
+        );
+        assert!(!file.exists());
+        assert!(matches!(read(folder.path()), Err(SqliteError::NotAFile)));
+
+        let writer = create(&file);
+        assert!(matches!(read(&file), Err(SqliteError::PendingWal)));
+        drop(writer);
+
+        let bytes = fs::read(&file).unwrap();
+        fs::write(&file, &bytes[..bytes.len() / 2]).unwrap();
+        assert!(matches!(read(&file), Err(SqliteError::Corrupt(_))));
+        fs::write(&file, "{\"Debug\": true}\n".repeat(100)).unwrap();
+        assert!(matches!(read(&file), Err(SqliteError::NotADatabase)));
     }
 }

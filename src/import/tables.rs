@@ -32,10 +32,11 @@ type Tables = [Vec<Vec<String>>; 8];
 
 /// Reads the state from the SQLite file of an orchestrator node.
 pub fn of_sqlite(file: &Path) -> Result<State, String> {
-    let database = Database::open(file)?;
+    let describe = |error| format!("{}: {error}", file.display());
+    let database = Database::open(file).map_err(describe)?;
     let mut tables = Tables::default();
     for (rows, (table, columns)) in tables.iter_mut().zip(TABLES) {
-        *rows = database.table(table, columns)?;
+        *rows = database.table(table, columns).map_err(describe)?;
     }
     if tables[0].is_empty() {
         return Err(format!("{} lists no servers; is it orchestrator's database?", file.display()));
