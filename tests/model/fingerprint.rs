@@ -12,7 +12,7 @@ use quorate::core::replicated::State;
 use crate::world::BASE_MS;
 
 /// Fields whose text is for people: nothing is decided by it.
-const SENTENCES: [&str; 5] = ["why", "said", "cancel", "cancel_pending", "text"];
+const SENTENCES: [&str; 5] = ["why", "said", "last_result", "cancel_pending", "text"];
 /// Counts that only ever make names.
 const COUNTERS: [&str; 1] = ["next_id"];
 /// An instant that far ahead is never reached.
@@ -126,7 +126,7 @@ impl Alike<'_> {
     fn field(&mut self, name: &str) {
         match name {
             "running" => self.steps = Some(0),
-            "sets" => self.steps = None,
+            "inputs" => self.steps = None,
             _ if SENTENCES.contains(&name) => self.skip = Skip::Sentence,
             _ if COUNTERS.contains(&name) => self.skip = Skip::Number,
             _ => {}
@@ -172,7 +172,7 @@ pub fn check() {
         since_ms: u64,
         next_id: u32,
         running: std::collections::BTreeMap<u32, u32>,
-        sets: u32,
+        inputs: u32,
         why: &'static str,
         cancel: Option<&'static str>,
         undone: Vec<&'static str>,
@@ -182,7 +182,7 @@ pub fn check() {
         since_ms: at,
         next_id: id + 2,
         running: [(id, value), (id + 1, 7)].into(),
-        sets: 3,
+        inputs: 3,
         why,
         cancel,
         undone: undone.to_vec(),

@@ -41,11 +41,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     core::{
-        operation::promotion::fences::Fences,
+        operation::promotion::{
+            ackers::AckersState,
+            drain::DrainState,
+            fences::Fences,
+            opening::CommitState,
+            stages::{ClearState, RepointState, RevokeState, SwitchoverState},
+            undo::UndoState,
+        },
         plan::choose::Sets,
         replicated::{
             Change, Outcome,
-            recovery::{Decision, Ending, Kind, Phase, Recovery, StepRecord},
+            recovery::{Decision, Kind, Recovery, StepRecord},
             state::State,
         },
         step::{Action, Step, StepEnd},
@@ -195,75 +202,44 @@ enum Purpose {
     Reopen,
 }
 
-/// The state of one recovery on the node that executes it.
+/// The state of one recovery on the node that executes it. All times are monotonic milliseconds.
 #[derive(Debug, Clone)]
 pub struct Machine {
     recovery: Recovery,
     policy: Policy,
     stage: Stage,
-    /// Stage begun, monotonic milliseconds.
-    since_ms: u64,
-    /// When the first receiver's stop ended beyond the deadline of revocation.
-    late_stop_ms: Option<u64>,
-    began_ms: u64,
+    /// When the current stage was entered. The stage's deadlines count from here.
+    stage_entered_ms: u64,
+    /// When this machine was created. Step records are timed from here.
+    started_ms: u64,
+    /// The recovery was taken over from an earlier leader.
     resumed: bool,
     next_id: StepId,
+    // The model checker's fingerprint (`tests/model/fingerprint.rs`) expects `inputs` right after `running`.
     running: BTreeMap<StepId, Running>,
-    /// Steps of the present stage that must end before it does.
-    sets: Sets,
-    fence_ends: BTreeMap<u64, StepEnd>,
-    /// The fence must disconnect the old primary's clients before the receivers are stopped.
-    awaits_cut_off: bool,
-    /// What may still happen to the old primary.
+    /// GTID sets and facts from which the candidate is chosen.
+    inputs: Sets,
+    /// The latest result of each node's attempt to fence the old primary in a failover.
+    fence_results: BTreeMap<u64, StepEnd>,
     fences: Fences,
-    /// When it is fenced once more, where the opening takes so long.
-    fence_again_ms: u64,
     decision: Option<Decision>,
-    /// The next candidate, while the decision on it is being committed, and why the present one is passed over.
-    next: Option<(Decision, String)>,
-    /// How far the candidate has fetched what a donor holds.
-    catch_up: catch_up::Progress,
-    /// When a drain that was refused is tried again.
-    drain_again_ms: Option<u64>,
-    /// When those who were found held off are asked again.
-    others_again_ms: u64,
-    /// What a candidate that is waited for said last.
-    said: Option<String>,
-    /// Since when a switchover holds writes up.
-    paused_ms: Option<u64>,
-    /// When the receivers had been stopped and the sets were judged, monotonic milliseconds.
+    /// When this machine chose the first candidate, or adopted an earlier leader's choice.
     decided_ms: u64,
-    intent_committed: bool,
-    detached: bool,
-    ackers_done: u32,
-    semi_sync_source_on: bool,
-    /// It was told to be on.
-    source_side_touched: bool,
-    /// Whether the candidate has no channel from the old primary left.
-    forgotten: bool,
-    /// How often the present stage of the opening was tried.
-    tries: u32,
-    /// When it is tried again.
-    try_again_ms: Option<u64>,
-    /// Why the candidate is being closed again.
-    taking_back: Option<String>,
-    /// Closed again, it held what clients had written there.
-    was_written_to: bool,
-    kill_tried: bool,
-    /// Members whose receiver was or may have been stopped, or who were or may have been pointed elsewhere.
+    /// Members that may have been stopped or pointed elsewhere, and that a rollback must restore.
     touched: BTreeSet<ServerId>,
-    /// Candidates that were detached, and closed again.
-    moved: BTreeSet<ServerId>,
-    repointed: BTreeSet<ServerId>,
+    /// Members that the recovery cannot use or could not repoint, each with the reason.
     left_behind: BTreeMap<ServerId, String>,
-    /// Cancelled while predecessors' sessions were still being cleared: undone once they are.
-    cancel_pending: Option<String>,
-    /// Why it is being undone, and what could not be.
-    cancel: Option<String>,
-    undo_committed: bool,
-    unfinished: BTreeMap<ServerId, undo::Unfinished>,
-    ending: Option<(Ending, String)>,
-    not_undone: Vec<String>,
+
+    // Each stage's own state. It outlives the stage, because steps can end late, `TakeBack` enters stages
+    // again, and a rollback must know what was done.
+    clear: ClearState,
+    revoke: RevokeState,
+    switchover: SwitchoverState,
+    drain: DrainState,
+    ackers: AckersState,
+    commit: CommitState,
+    repoint: RepointState,
+    undo: UndoState,
 }
 
 impl Machine {
@@ -273,51 +249,31 @@ impl Machine {
             policy.revoke_deadline_ms = policy.revoke_deadline_ms.max(stalled::FENCE_MIN_MS);
         }
         let decision = recovery.decision.clone();
-        let intent_committed = matches!(recovery.phase, Phase::Intent | Phase::Published);
+        let commit = CommitState::new(recovery.phase);
         Self {
             recovery,
             policy,
             stage: Stage::New,
-            since_ms: now_ms,
-            late_stop_ms: None,
-            began_ms: now_ms,
+            stage_entered_ms: now_ms,
+            started_ms: now_ms,
             resumed: false,
             next_id: 0,
             running: BTreeMap::new(),
-            sets: Sets::default(),
-            fence_ends: BTreeMap::new(),
-            awaits_cut_off: false,
+            inputs: Sets::default(),
+            fence_results: BTreeMap::new(),
             fences: Fences::default(),
-            fence_again_ms: 0,
             decision,
-            next: None,
-            catch_up: catch_up::Progress::default(),
-            drain_again_ms: None,
-            others_again_ms: 0,
-            said: None,
-            paused_ms: None,
             decided_ms: now_ms,
-            intent_committed,
-            detached: false,
-            ackers_done: 0,
-            semi_sync_source_on: false,
-            source_side_touched: false,
-            forgotten: false,
-            tries: 0,
-            try_again_ms: None,
-            taking_back: None,
-            was_written_to: false,
-            kill_tried: false,
             touched: BTreeSet::new(),
-            moved: BTreeSet::new(),
-            repointed: BTreeSet::new(),
             left_behind: BTreeMap::new(),
-            cancel_pending: None,
-            cancel: None,
-            undo_committed: false,
-            unfinished: BTreeMap::new(),
-            ending: None,
-            not_undone: Vec::new(),
+            clear: ClearState::default(),
+            revoke: RevokeState::default(),
+            switchover: SwitchoverState::default(),
+            drain: DrainState::default(),
+            ackers: AckersState::default(),
+            commit,
+            repoint: RepointState::default(),
+            undo: UndoState::default(),
         }
     }
 
@@ -365,7 +321,7 @@ impl Machine {
             self.stage
         );
         self.stage = stage;
-        self.since_ms = now_ms;
+        self.stage_entered_ms = now_ms;
     }
 
     /// Returns to an earlier stage. Only allowed once the candidate is confirmed read-only again.
@@ -375,7 +331,7 @@ impl Machine {
             "a recovery must not return from {:?} to {stage:?}",
             self.stage
         );
-        (self.stage, self.since_ms, self.tries) = (stage, now_ms, 0);
+        (self.stage, self.stage_entered_ms, self.commit.failed_attempts) = (stage, now_ms, 0);
     }
 
     fn record(&self, context: &Context<'_>, step: &Step, end: &StepEnd, began_ms: u64) -> StepRecord {
@@ -384,7 +340,7 @@ impl Machine {
             server: step.target.address.to_string(),
             node: context.node,
             outcome: end.to_string().chars().take(300).collect(),
-            at_ms: began_ms.saturating_sub(self.began_ms),
+            at_ms: began_ms.saturating_sub(self.started_ms),
             took_ms: context.now_ms.saturating_sub(began_ms),
         }
     }

@@ -28,6 +28,17 @@ const LONG_DRAIN_MS: u64 = 1_000;
 /// After a long drain, how long to wait for the remaining ackers when enough are already connected.
 const ACKERS_APART_MS: u64 = 1_000;
 
+/// The state of the `Ackers` stage.
+#[derive(Debug, Clone, Default)]
+pub(super) struct AckersState {
+    /// The number of ackers that are connected to the current candidate.
+    connected: u32,
+    /// The current candidate is confirmed to be enabled as a semi-sync source.
+    source_enabled: bool,
+    /// `EnableSemiSyncSource` was sent to a candidate, so a rollback must restore the settings.
+    pub(super) source_enable_sent: bool,
+}
+
 impl Machine {
     /// Returns a reason to roll back if an in-service acker has transactions that an earlier leader's
     /// decision does not cover. Under semi-sync a decision covers everything that was read at the time, so
@@ -39,7 +50,7 @@ impl Machine {
         }
         let members = &context.state.clusters.get(&self.recovery.cluster)?.members;
         ackers.iter().filter(|acker| **acker != decision.candidate.server).find_map(|acker| {
-            let (member, facts) = (members.get(acker)?, self.sets.facts.get(acker)?);
+            let (member, facts) = (members.get(acker)?, self.inputs.facts.get(acker)?);
             let received = beyond(decision, &decision.must_hold, facts);
             let counts = member.state == MemberState::Normal && !received.is_empty();
             counts.then(|| format!("{} received {received} after the candidate was chosen", member.address))
@@ -55,7 +66,8 @@ impl Machine {
         self.touched.insert(decision.candidate.server.clone());
         // Ackers that were being pointed at an earlier candidate do not count.
         self.running.retain(|_, r| !matches!(r.purpose, Purpose::Acker | Purpose::SemiSyncSource));
-        (self.ackers_done, self.semi_sync_source_on, self.source_side_touched) = (0, false, true);
+        (self.ackers.connected, self.ackers.source_enabled, self.ackers.source_enable_sent) =
+            (0, false, true);
         let mut effects = vec![self.run(
             Purpose::SemiSyncSource,
             decision.candidate.clone(),
@@ -102,15 +114,15 @@ impl Machine {
         }
         if end.is_done() {
             match purpose {
-                Purpose::SemiSyncSource => self.semi_sync_source_on = true,
-                _ => self.ackers_done += 1,
+                Purpose::SemiSyncSource => self.ackers.source_enabled = true,
+                _ => self.ackers.connected += 1,
             }
         }
         if self.stage != Stage::Ackers {
             return Vec::new();
         }
         let needed = self.decided().semi_sync_acks.unwrap_or(0);
-        if self.semi_sync_source_on && self.ackers_done >= needed {
+        if self.ackers.source_enabled && self.ackers.connected >= needed {
             return self.ackers_settled(context);
         }
         let waiting = self.waiting_for(Purpose::Acker) || self.waiting_for(Purpose::SemiSyncSource);
@@ -125,10 +137,10 @@ impl Machine {
 
     pub(super) fn too_few_follow(&self, candidate: &Address) -> String {
         let needed = self.decided().semi_sync_acks.unwrap_or(0);
-        match self.semi_sync_source_on {
+        match self.ackers.source_enabled {
             true => format!(
                 "{} of {needed} required semi-sync replicas are connected to {candidate}",
-                self.ackers_done
+                self.ackers.connected
             ),
             false => format!("{candidate} is not enabled as a semi-sync source"),
         }
@@ -141,9 +153,9 @@ impl Machine {
     /// acknowledging its writes right now.
     pub(super) fn ackers_settled(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let needed = self.decided().semi_sync_acks.unwrap_or(0);
-        let enough = self.semi_sync_source_on && self.ackers_done >= needed;
-        let drained_long = self.since_ms.saturating_sub(self.decided_ms) >= LONG_DRAIN_MS;
-        let in_time = context.now_ms.saturating_sub(self.since_ms) < ACKERS_APART_MS;
+        let enough = self.ackers.source_enabled && self.ackers.connected >= needed;
+        let drained_long = self.stage_entered_ms.saturating_sub(self.decided_ms) >= LONG_DRAIN_MS;
+        let in_time = context.now_ms.saturating_sub(self.stage_entered_ms) < ACKERS_APART_MS;
         let wait_for_all = drained_long && in_time || self.old_primary_is_back(context);
         match enough && !(wait_for_all && self.waiting_for(Purpose::Acker)) {
             true => self.start_commit(context),
@@ -161,7 +173,7 @@ impl Machine {
                 && voters.contains_key(&verdict.node)
         });
         !self.is_switchover()
-            && !self.fence_ends.values().any(StepEnd::is_done)
+            && !self.fence_results.values().any(StepEnd::is_done)
             && healthy.count() >= majority(voters.len())
     }
 
@@ -173,7 +185,7 @@ impl Machine {
         if self.is_switchover() || self.recovery.waived.contains(&Waiver::Loss) {
             return None;
         }
-        let before = self.sets.facts.get(&acker.server)?;
+        let before = self.inputs.facts.get(&acker.server)?;
         let received = beyond(&decision, &before.in_hand(), current);
         (!received.is_empty()).then_some(received)
     }

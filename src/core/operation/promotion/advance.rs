@@ -33,7 +33,7 @@ impl Machine {
     fn begin(&mut self, resumed: bool, context: &Context<'_>) -> Vec<Effect> {
         assert_eq!(self.stage, Stage::New, "a machine must receive only one Begin event");
         self.resumed = resumed;
-        self.sets = context.known.clone();
+        self.inputs = context.known.clone();
         if resumed || self.recovery.supersedes.is_some() {
             self.fences.inherited();
             // A rollback must also cover every replica that the earlier leader or recovery may have changed.
@@ -69,7 +69,7 @@ impl Machine {
         let undoable = self.recovery.phase < Phase::Intent;
         // A recovery whose rollback has begun never goes forward again.
         let rollback_reason = self.recovery.undo.as_ref().map(|undo| undo.why.clone());
-        if let Some(why) = rollback_reason.or(self.cancel_pending.take()).filter(|_| undoable) {
+        if let Some(why) = rollback_reason.or(self.clear.cancel_pending.take()).filter(|_| undoable) {
             return self.start_undo(why, context);
         }
         match (self.recovery.phase, self.is_switchover()) {
@@ -102,7 +102,7 @@ impl Machine {
             return [next].into_iter().chain(record).collect();
         }
         if running.purpose != Purpose::CatchUp {
-            self.sets.hear_of_opening(&server, &end);
+            self.inputs.hear_of_opening(&server, &end);
         }
         let mut effects = match running.purpose {
             Purpose::Clear => self.clear_ended(&server, &end, context),
@@ -112,7 +112,7 @@ impl Machine {
                 // Readings taken while waiting in `Drain` are not stored, because later readings are compared
                 // with the first one.
                 if let Some(facts) = end.facts().filter(|_| self.stage != Stage::Drain || revoked) {
-                    self.sets.facts.insert(server, facts.clone());
+                    self.inputs.facts.insert(server, facts.clone());
                 }
                 self.maybe_decide(context)
             }
@@ -151,15 +151,15 @@ impl Machine {
         let repeats = matches!(running.purpose, Purpose::Drain | Purpose::Read | Purpose::CatchUp);
         let waiting = self.stage == Stage::Drain && repeats;
         let result = waiting.then(|| format!("{} {end}", running.step));
-        let is_new = result.is_none() || result != self.said;
-        self.said = result.or(self.said.take());
+        let is_new = result.is_none() || result != self.drain.last_result;
+        self.drain.last_result = result.or(self.drain.last_result.take());
         is_new.then(|| Effect::Record(vec![self.record(context, &running.step, end, began_ms)]))
     }
 
     fn fence_ended(&mut self, node: u64, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         self.fences.ended(node, &end);
         let record = self.record_fence(node, &end, context);
-        self.fence_ends.insert(node, end);
+        self.fence_results.insert(node, end);
         let mut effects = match self.stage {
             Stage::Revoke => self.maybe_decide(context),
             _ => Vec::new(),
@@ -172,7 +172,7 @@ impl Machine {
     /// cannot block. Failed attempts are not recorded, because they are expected when the server is down.
     fn record_fence(&self, node: u64, end: &StepEnd, context: &Context<'_>) -> Option<Effect> {
         let step = Step::new(self.recovery.old_primary.clone(), Action::Fence);
-        let record = StepRecord { node, ..self.record(context, &step, end, self.since_ms) };
+        let record = StepRecord { node, ..self.record(context, &step, end, self.stage_entered_ms) };
         end.is_done().then(|| Effect::Record(vec![record]))
     }
 
@@ -193,12 +193,12 @@ impl Machine {
             // This is the commit of `TakeBack`. The intent was proposed earlier, so its commit always arrives
             // first.
             Stage::Commit | Stage::Writable | Stage::Verify
-                if self.taking_back.is_some() && self.intent_committed =>
+                if self.commit.take_back_reason.is_some() && self.commit.intent_committed =>
             {
                 self.taken_back(context)
             }
             Stage::Commit => {
-                self.intent_committed = true;
+                self.commit.intent_committed = true;
                 self.maybe_promote(context)
             }
             Stage::Publish => {
@@ -206,7 +206,7 @@ impl Machine {
                 self.start_repoint(context)
             }
             Stage::Undo => {
-                self.undo_committed = true;
+                self.undo.committed = true;
                 self.fences.given_up(context.now_ms);
                 self.maybe_finish_undo(context)
             }
@@ -218,7 +218,7 @@ impl Machine {
     /// Stops the machine after the log refused its command, normally because another leader now owns the
     /// recovery. Any rollback is left to the owner.
     fn proposal_refused(&mut self, why: String, _context: &Context<'_>) -> Vec<Effect> {
-        self.not_undone.push(why);
+        self.undo.not_undone.push(why);
         self.over()
     }
 
@@ -230,7 +230,7 @@ impl Machine {
         let clearing = matches!(self.stage, Stage::New | Stage::Clear);
         // A primary whose stalled commits were killed by the fence looks healthy.
         let clients_were_disconnected = stalled::commits_were_stalled(&self.recovery)
-            && (self.awaits_cut_off || self.fence_ends.values().any(StepEnd::is_done));
+            && (self.revoke.awaits_client_disconnect || self.fence_results.values().any(StepEnd::is_done));
         if clearing
             || clients_were_disconnected
             || self.is_switchover()
@@ -248,7 +248,7 @@ impl Machine {
     fn cancelled(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
         match self.stage {
             Stage::New | Stage::Clear => {
-                self.cancel_pending = Some(why);
+                self.clear.cancel_pending = Some(why);
                 Vec::new()
             }
             stage if stage < Stage::Commit => self.start_undo(why, context),

@@ -73,11 +73,11 @@ impl Machine {
     /// Returns the catch-up of the current decision, unless it is done.
     pub(super) fn pending_catch_up(&self) -> Option<CatchUp> {
         let catch_up = self.decision.as_ref()?.catch_up()?;
-        (!matches!(self.catch_up, Progress::Done)).then(|| catch_up.clone())
+        (!matches!(self.drain.catch_up, Progress::Done)).then(|| catch_up.clone())
     }
 
     pub(super) fn start_catch_up(&mut self, catch_up: &CatchUp) -> Vec<Effect> {
-        self.catch_up = Progress::Preparing;
+        self.drain.catch_up = Progress::Preparing;
         self.apply_on(catch_up.donor.clone(), catch_up.donor_channel.clone(), catch_up)
     }
 
@@ -100,7 +100,7 @@ impl Machine {
             return Vec::new();
         };
         let decision = self.decided();
-        match (self.catch_up.clone(), end.facts()) {
+        match (self.drain.catch_up.clone(), end.facts()) {
             (Progress::NotBegun | Progress::Done, _) => Vec::new(),
             (Progress::Preparing, Some(facts)) => self.prepared(&step.action, facts, &catch_up, context),
             (Progress::Preparing, None) => {
@@ -154,7 +154,7 @@ impl Machine {
                 self.catch_up_step(decision.candidate, Action::Tend(skip))
             }
             _ => {
-                self.catch_up = Progress::Fetching { read_position: None, since_ms: context.now_ms };
+                self.drain.catch_up = Progress::Fetching { read_position: None, since_ms: context.now_ms };
                 let point = self.point_at(&donor, &decision.channel, None, None);
                 self.catch_up_step(decision.candidate, point)
             }
@@ -186,7 +186,7 @@ impl Machine {
             return self.stop_fetching(Some(Failure::new(why)));
         };
         let position = Some(receiving.read_position.clone());
-        match &self.catch_up {
+        match &self.drain.catch_up {
             Progress::Fetching { read_position, since_ms } if *read_position == position => {
                 if context.now_ms.saturating_sub(*since_ms) < NO_PROGRESS_MS {
                     return self.catch_up_step(catch_up.donor.clone(), Action::ReadFacts);
@@ -195,7 +195,8 @@ impl Machine {
                 self.stop_fetching(Some(Failure::new(why)))
             }
             _ => {
-                self.catch_up = Progress::Fetching { read_position: position, since_ms: context.now_ms };
+                self.drain.catch_up =
+                    Progress::Fetching { read_position: position, since_ms: context.now_ms };
                 self.apply_on(decision.candidate, decision.channel, catch_up)
             }
         }
@@ -207,7 +208,7 @@ impl Machine {
             DrainPolicy::Wait => self.policy.drain_max_ms,
             _ => self.policy.drain_deadline_ms,
         };
-        let is_overdue = context.now_ms.saturating_sub(self.since_ms) >= limit_ms;
+        let is_overdue = context.now_ms.saturating_sub(self.stage_entered_ms) >= limit_ms;
         is_overdue.then(|| {
             Failure::new(format!("{} did not apply the transactions within {limit_ms} ms", applying.address))
         })
@@ -215,7 +216,7 @@ impl Machine {
 
     /// Stops the candidate's receiver. The donor will replicate from the candidate, and the two must not form a loop.
     fn stop_fetching(&mut self, failure: Option<Failure>) -> Vec<Effect> {
-        self.catch_up = Progress::Stopping { failure };
+        self.drain.catch_up = Progress::Stopping { failure };
         let decision = self.decided();
         self.catch_up_step(decision.candidate, Action::StopReceiver { channel: decision.channel })
     }
@@ -231,11 +232,11 @@ impl Machine {
         let has_all = can_apply && facts.in_hand().contains(&catch_up.missing.position());
         match failure.filter(|_| !has_all) {
             None => {
-                self.catch_up = Progress::Done;
+                self.drain.catch_up = Progress::Done;
                 vec![self.drain_step(context)]
             }
             Some(failure) => {
-                self.sets.facts.insert(catch_up.recipient.clone(), facts.clone());
+                self.inputs.facts.insert(catch_up.recipient.clone(), facts.clone());
                 self.abandon(failure, catch_up, context)
             }
         }
@@ -246,7 +247,7 @@ impl Machine {
         if failure.donor_is_silent {
             return self.decide_without_donor(failure.why, None, catch_up, context);
         }
-        self.catch_up = Progress::Abandoning { why: failure.why };
+        self.drain.catch_up = Progress::Abandoning { why: failure.why };
         self.catch_up_step(catch_up.donor.clone(), Action::ReadFacts)
     }
 
@@ -259,8 +260,8 @@ impl Machine {
     ) -> Vec<Effect> {
         let donor = &catch_up.donor;
         match donor_facts {
-            Some(facts) => self.sets.facts.insert(donor.server.clone(), facts.clone()),
-            None => self.sets.facts.remove(&donor.server),
+            Some(facts) => self.inputs.facts.insert(donor.server.clone(), facts.clone()),
+            None => self.inputs.facts.remove(&donor.server),
         };
         let mut before = self.decided();
         if let Some(last) = before.special.catch_ups.last_mut() {
@@ -268,9 +269,9 @@ impl Machine {
         }
         self.recovery.decision = Some(before);
         let why = format!("the catch-up from {} failed ({why})", donor.address);
-        match choose::decide(context.state, &self.recovery, &self.sets) {
+        match choose::decide(context.state, &self.recovery, &self.inputs) {
             Ok(decision) => {
-                self.next = Some((decision.clone(), why.clone()));
+                self.drain.next_candidate = Some((decision.clone(), why.clone()));
                 let (recovery, decision) = (self.recovery.id, Box::new(decision));
                 vec![Effect::Propose(Change::NextCandidate { recovery, why, decision })]
             }

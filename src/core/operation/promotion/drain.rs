@@ -11,7 +11,10 @@ use crate::{
             Context, Effect, Machine, Purpose, Stage, catch_up::Progress, stages::QUICK_MS,
         },
         plan::next,
-        replicated::{Change, recovery::PassedOver},
+        replicated::{
+            Change,
+            recovery::{Decision, PassedOver},
+        },
         step::{Action, StepEnd},
     },
     model::{policy::DrainPolicy, server::ServerId},
@@ -24,6 +27,20 @@ const HELD_AGAIN_MS: u64 = 50;
 /// Polling interval for the other replicas that are blocked by a lock.
 const OTHERS_AGAIN_MS: u64 = 1_000;
 
+/// The state of the `Drain` stage.
+#[derive(Debug, Clone, Default)]
+pub(super) struct DrainState {
+    /// The decision for the next candidate while it is being committed, and the reason for it.
+    pub(super) next_candidate: Option<(Decision, String)>,
+    pub(super) catch_up: Progress,
+    /// When to repeat the drain, if it was refused, blocked by a lock or followed by `TakeBack`.
+    pub(super) retry_at_ms: Option<u64>,
+    /// When to recheck the other replicas that were blocked by a lock.
+    recheck_blocked_at_ms: u64,
+    /// The last step result while waiting for the candidate, kept so that repeats are recorded only once.
+    pub(super) last_result: Option<String>,
+}
+
 impl Machine {
     pub(super) fn start_drain(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Drain, context.now_ms);
@@ -31,7 +48,7 @@ impl Machine {
     }
 
     pub(super) fn drain_step(&mut self, context: &Context<'_>) -> Effect {
-        self.drain_again_ms = None;
+        self.drain.retry_at_ms = None;
         let decision = self.decided();
         let deadline = self.in_pause(self.policy.drain_deadline_ms, context);
         let until = match self.pending_catch_up() {
@@ -47,7 +64,7 @@ impl Machine {
             return Vec::new();
         }
         let candidate = self.decided().candidate;
-        let blocked_by = self.sets.held_off.get(&candidate.server).cloned();
+        let blocked_by = self.inputs.held_off.get(&candidate.server).cloned();
         if end.is_done() {
             // An earlier leader may have finished the catch-up.
             let holds_all =
@@ -59,7 +76,7 @@ impl Machine {
                 (Some(why), _) => self.wait_for_lock(&why, context),
             };
         }
-        let waited = context.now_ms.saturating_sub(self.since_ms);
+        let waited = context.now_ms.saturating_sub(self.stage_entered_ms);
         let may_wait = !self.is_switchover()
             && self.policy.drain_policy != DrainPolicy::Refuse
             && waited < self.policy.drain_max_ms;
@@ -78,7 +95,7 @@ impl Machine {
         }
         match end {
             StepEnd::Refused { .. } => {
-                self.drain_again_ms = Some(context.now_ms + AGAIN_MS);
+                self.drain.retry_at_ms = Some(context.now_ms + AGAIN_MS);
                 Vec::new()
             }
             _ => vec![self.drain_step(context)],
@@ -87,7 +104,7 @@ impl Machine {
 
     /// Handles a candidate that has all required transactions, but on which a lock would block writes.
     fn wait_for_lock(&mut self, why: &str, context: &Context<'_>) -> Vec<Effect> {
-        let waited = context.now_ms.saturating_sub(self.since_ms);
+        let waited = context.now_ms.saturating_sub(self.stage_entered_ms);
         let limit_ms = match self.policy.drain_policy {
             DrainPolicy::Refuse => self.policy.drain_deadline_ms,
             _ => self.policy.drain_max_ms,
@@ -102,25 +119,28 @@ impl Machine {
                 return self.start_undo(why, context);
             }
         }
-        self.drain_again_ms = Some(context.now_ms + HELD_AGAIN_MS);
+        self.drain.retry_at_ms = Some(context.now_ms + HELD_AGAIN_MS);
         self.ask_others(context)
     }
 
     /// Polls the other replicas that were blocked by a lock, so that the first to be unblocked is promoted.
     fn ask_others(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        if self.is_switchover() || context.now_ms < self.others_again_ms || self.waiting_for(Purpose::Read) {
+        if self.is_switchover()
+            || context.now_ms < self.drain.recheck_blocked_at_ms
+            || self.waiting_for(Purpose::Read)
+        {
             return Vec::new();
         }
-        self.others_again_ms = context.now_ms + OTHERS_AGAIN_MS;
+        self.drain.recheck_blocked_at_ms = context.now_ms + OTHERS_AGAIN_MS;
         let candidate = self.decided().candidate.server;
         let blocked: Vec<ServerId> =
-            self.sets.held_off.keys().filter(|s| **s != candidate).cloned().collect();
+            self.inputs.held_off.keys().filter(|s| **s != candidate).cloned().collect();
         let others = self.recovery.revoked.clone().into_iter().filter(|r| blocked.contains(&r.target.server));
         others.map(|other| self.run(Purpose::Read, other.target, Action::ReadFacts, QUICK_MS)).collect()
     }
 
     pub(super) fn drain_again(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        match self.drain_again_ms.is_some_and(|at| context.now_ms >= at) {
+        match self.drain.retry_at_ms.is_some_and(|at| context.now_ms >= at) {
             true => vec![self.drain_step(context)],
             false => Vec::new(),
         }
@@ -132,8 +152,8 @@ impl Machine {
     pub(super) fn propose_next(&mut self, why: String, context: &Context<'_>) -> Option<Effect> {
         // Choose relative to this machine's current decision, which equals the committed one.
         self.recovery.decision = self.decision.clone();
-        let decision = next::choose(context.state, &self.recovery, &self.sets, &why).ok()?;
-        self.next = Some((decision.clone(), why.clone()));
+        let decision = next::choose(context.state, &self.recovery, &self.inputs, &why).ok()?;
+        self.drain.next_candidate = Some((decision.clone(), why.clone()));
         Some(Effect::Propose(Change::NextCandidate {
             recovery: self.recovery.id,
             why,
@@ -143,12 +163,12 @@ impl Machine {
 
     /// Starts to drain the next candidate, now that its decision is committed.
     pub(super) fn drain_next(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        let Some((next, why)) = self.next.take() else { return Vec::new() };
+        let Some((next, why)) = self.drain.next_candidate.take() else { return Vec::new() };
         let before = self.decided();
         if !next.abandons_catch_up_of(&before) {
             self.recovery.passed_over.push(PassedOver { server: before.candidate.server, why });
         }
-        (self.decision, self.catch_up) = (Some(next), Progress::NotBegun);
+        (self.decision, self.drain.catch_up) = (Some(next), Progress::NotBegun);
         vec![self.drain_step(context)]
     }
 }

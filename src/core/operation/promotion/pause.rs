@@ -10,7 +10,7 @@ const STEP_LEAST_MS: u64 = 50;
 impl Machine {
     /// Returns how long writes have been paused, or `None` if they are not.
     fn paused_for(&self, context: &Context<'_>) -> Option<u64> {
-        self.paused_ms.map(|since| context.now_ms.saturating_sub(since))
+        self.switchover.paused_since_ms.map(|since| context.now_ms.saturating_sub(since))
     }
 
     /// Limits a step's timeout to what remains of the write pause, if there is one.
@@ -33,7 +33,7 @@ impl Machine {
             .paused_for(context)
             .filter(|for_ms| is_limited && *for_ms >= self.policy.switchover_pause_ms)?;
         let candidate = self.decided().candidate;
-        let obstacle = match (self.stage, self.sets.held_off.get(&candidate.server)) {
+        let obstacle = match (self.stage, self.inputs.held_off.get(&candidate.server)) {
             (Stage::Drain, Some(why)) => format!("{} cannot be made writable: {why}", candidate.address),
             (Stage::Drain, None) => {
                 format!("{} has not applied all of the primary's transactions", candidate.address)

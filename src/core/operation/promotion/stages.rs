@@ -30,6 +30,40 @@ const SLOW_STOPS_APART_MS: u64 = 500;
 /// Timeout for pointing a replica at a source, including the time that it takes to connect.
 pub(super) const POINT_MS: u64 = 15_000;
 
+/// The state of the `Clear` stage.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ClearState {
+    /// The reason of a cancellation that arrived early. The rollback starts once the sessions are cleared.
+    pub(super) cancel_pending: Option<String>,
+}
+
+/// The state of a failover's `Revoke` stage.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RevokeState {
+    /// When the first stop of a receiver ended after `revoke_deadline_ms` had passed.
+    first_late_stop_ms: Option<u64>,
+    /// The fence must disconnect the old primary's clients before the receivers are stopped.
+    pub(super) awaits_client_disconnect: bool,
+}
+
+/// The state of a switchover's `Fence` stage.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SwitchoverState {
+    /// When the write pause began. Later stages use it to limit their steps.
+    pub(super) paused_since_ms: Option<u64>,
+    /// `KillWriters` has been sent, which is done at most once.
+    kill_writers_tried: bool,
+}
+
+/// The state of the `Repoint` stage.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RepointState {
+    /// Replicas that now replicate from the new primary.
+    repointed: BTreeSet<ServerId>,
+    /// The new primary has no channel left. If `Commit` could not remove it, this stage tries again.
+    pub(super) old_channel_removed: bool,
+}
+
 impl Machine {
     // ---- Clear: kill earlier leaders' sessions on every server that this recovery will use.
 
@@ -82,12 +116,12 @@ impl Machine {
 
     pub(super) fn start_revoke(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Revoke, context.now_ms);
-        self.awaits_cut_off = stalled::commits_were_stalled(&self.recovery);
+        self.revoke.awaits_client_disconnect = stalled::commits_were_stalled(&self.recovery);
         let mut effects = Vec::new();
         if !planted(Mistake::FenceAfterPromote) {
             effects.push(self.fence_everywhere(context));
         }
-        if !self.awaits_cut_off {
+        if !self.revoke.awaits_client_disconnect {
             effects.extend(self.stop_receivers(context));
         }
         effects
@@ -137,7 +171,7 @@ impl Machine {
         if !matches!(self.stage, Stage::Revoke | Stage::Fence) {
             return Vec::new();
         }
-        if self.awaits_cut_off {
+        if self.revoke.awaits_client_disconnect {
             return self.after_cut_off(context);
         }
         if let Some(reason) = self.alive_and_fenced() {
@@ -178,31 +212,32 @@ impl Machine {
     fn may_miss(&self, decision: &Decision) -> bool {
         let mut stopping = self.running.values().filter(|r| r.purpose == Purpose::Revoke);
         stopping.any(|r| {
-            let watermark = self.sets.marks.get(&r.step.target.server);
+            let watermark = self.inputs.marks.get(&r.step.target.server);
             !decision.lost.is_empty()
                 || watermark.is_some_and(|watermark| !decision.must_hold.contains(&watermark.held))
         })
     }
 
     fn stops_are_overdue(&self, context: &Context<'_>) -> bool {
-        let grace_is_over = self.late_stop_ms.is_none_or(|at| context.now_ms >= at + SLOW_STOPS_APART_MS);
+        let grace_is_over =
+            self.revoke.first_late_stop_ms.is_none_or(|at| context.now_ms >= at + SLOW_STOPS_APART_MS);
         self.revocation_is_late(context) && (grace_is_over || planted(Mistake::FirstSlowStopWins))
     }
 
     pub(super) fn note_late_stop(&mut self, context: &Context<'_>) {
         if self.stage == Stage::Revoke && self.revocation_is_late(context) {
-            self.late_stop_ms.get_or_insert(context.now_ms);
+            self.revoke.first_late_stop_ms.get_or_insert(context.now_ms);
         }
     }
 
     fn revocation_is_late(&self, context: &Context<'_>) -> bool {
-        context.now_ms.saturating_sub(self.since_ms) >= self.policy.revoke_deadline_ms
+        context.now_ms.saturating_sub(self.stage_entered_ms) >= self.policy.revoke_deadline_ms
     }
 
     fn fence_settled(&self, context: &Context<'_>) -> bool {
-        let all = context.fencers.iter().all(|node| self.fence_ends.contains_key(node));
-        let fenced = self.fence_ends.values().any(StepEnd::is_done);
-        let waited = context.now_ms.saturating_sub(self.since_ms) >= self.policy.fence_deadline_ms;
+        let all = context.fencers.iter().all(|node| self.fence_results.contains_key(node));
+        let fenced = self.fence_results.values().any(StepEnd::is_done);
+        let waited = context.now_ms.saturating_sub(self.stage_entered_ms) >= self.policy.fence_deadline_ms;
         all || fenced || waited
     }
 
@@ -212,7 +247,7 @@ impl Machine {
         if self.recovery.kind != Kind::Failover || stalled::commits_were_stalled(&self.recovery) {
             return None;
         }
-        let node = self.fence_ends.iter().find(|(_, end)| end.is_done()).map(|(node, _)| node)?;
+        let node = self.fence_results.iter().find(|(_, end)| end.is_done()).map(|(node, _)| node)?;
         Some(format!(
             "the old primary is alive (node {node} was able to fence it), so no replica was promoted"
         ))
@@ -229,7 +264,7 @@ impl Machine {
         self.fences.asked(context.node);
         let old = self.recovery.old_primary.clone();
         self.touched.insert(old.server.clone());
-        self.paused_ms.get_or_insert(context.now_ms);
+        self.switchover.paused_since_ms.get_or_insert(context.now_ms);
         // New commits are blocked while the statement waits for running ones, so the wait counts towards the
         // write pause. The server takes the timeout in whole seconds.
         let wait_ms = self.in_pause(self.policy.switchover_pause_ms, context);
@@ -268,12 +303,12 @@ impl Machine {
                 if report.note.contains(PREPARED_XA) && !is_waived {
                     return self.start_undo(format!("the primary has {}", report.note), context);
                 }
-                self.sets.old_primary = Some(facts.executed.clone());
+                self.inputs.old_primary = Some(facts.executed.clone());
                 self.maybe_decide(context)
             }
-            other if self.recovery.kill_writers && !self.kill_tried => {
-                self.kill_tried = true;
-                self.not_undone.push(format!(
+            other if self.recovery.kill_writers && !self.switchover.kill_writers_tried => {
+                self.switchover.kill_writers_tried = true;
+                self.undo.not_undone.push(format!(
                     "writers were killed after the first attempt to set read-only failed ({other})"
                 ));
                 vec![self.run(Purpose::KillWriters, step.target.clone(), Action::KillWriters, QUICK_MS)]
@@ -296,8 +331,8 @@ impl Machine {
 
     fn start_decide(&mut self, context: &Context<'_>) -> Vec<Effect> {
         // The other nodes' GTID watermarks arrive after the recovery has started.
-        self.sets.marks = context.known.marks.clone();
-        match choose::decide(context.state, &self.recovery, &self.sets) {
+        self.inputs.marks = context.known.marks.clone();
+        match choose::decide(context.state, &self.recovery, &self.inputs) {
             // A replica that is still being stopped may be the one that is needed.
             Err(_) if self.waiting_for(Purpose::Revoke) => Vec::new(),
             Ok(decision) if self.may_miss(&decision) && !self.stops_are_overdue(context) => Vec::new(),
@@ -321,7 +356,7 @@ impl Machine {
             return self.start_undo(why, context);
         }
         let candidate = &decision.candidate;
-        let holds = self.sets.facts.get(&candidate.server).is_some_and(|facts| {
+        let holds = self.inputs.facts.get(&candidate.server).is_some_and(|facts| {
             let detached = facts.channels.is_empty();
             let held = if detached { facts.executed.clone() } else { facts.in_hand() };
             held.contains(&decision.held_without_catch_up())
@@ -347,13 +382,13 @@ impl Machine {
     pub(super) fn start_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Repoint, context.now_ms);
         let decision = self.decided();
-        let done: BTreeSet<ServerId> = self.repointed.clone();
+        let done: BTreeSet<ServerId> = self.repoint.repointed.clone();
         let mut effects = Vec::new();
         for sibling in decision.siblings.iter().filter(|s| !done.contains(&s.target.server)) {
             // A replica that this node has not read may be ahead of the new primary.
             let is_unread = !self.is_switchover()
                 && context.state.feature_level >= DESIRED_STATE_LEVEL
-                && !self.sets.facts.contains_key(&sibling.target.server);
+                && !self.inputs.facts.contains_key(&sibling.target.server);
             match is_unread {
                 true => effects.push(self.run(
                     Purpose::Repoint,
@@ -364,7 +399,7 @@ impl Machine {
                 false => effects.extend(self.repoint_unless_ahead(&decision, sibling)),
             }
         }
-        if !self.forgotten {
+        if !self.repoint.old_channel_removed {
             let action =
                 Action::Detach { channel: decision.channel.clone(), until: decision.must_hold.clone() };
             effects.push(self.run(Purpose::Forget, decision.candidate, action, QUICK_MS));
@@ -379,7 +414,7 @@ impl Machine {
     /// and gets a rejoin task that compares it with the primary and quarantines it.
     fn repoint_unless_ahead(&mut self, decision: &Decision, sibling: &Revoked) -> Option<Effect> {
         let server = &sibling.target.server;
-        let facts = self.sets.facts.get(server).filter(|_| !self.is_switchover());
+        let facts = self.inputs.facts.get(server).filter(|_| !self.is_switchover());
         if let Some(ahead) = facts.and_then(|facts| ahead::by(&self.recovery.old_primary, decision, facts)) {
             self.left_behind
                 .insert(server.clone(), format!("it has transactions that the new primary lacks ({ahead})"));
@@ -398,7 +433,7 @@ impl Machine {
     /// Handles the second attempt to remove the new primary's stopped channel from the old primary. A
     /// backup's lock can block the first attempt, in `Commit`.
     pub(super) fn forget_ended(&mut self, end: &StepEnd, context: &Context<'_>) -> Vec<Effect> {
-        self.forgotten = end.facts().is_some_and(|facts| facts.channels.is_empty());
+        self.repoint.old_channel_removed = end.facts().is_some_and(|facts| facts.channels.is_empty());
         self.maybe_finish_repoint(context)
     }
 
@@ -447,13 +482,13 @@ impl Machine {
                 effects.extend(sibling.map(|sibling| self.repoint_step(&decision, sibling)));
             }
             (Action::ReadFacts, StepEnd::Done(report)) => {
-                self.sets.facts.extend(report.facts.map(|facts| (server.clone(), *facts)));
+                self.inputs.facts.extend(report.facts.map(|facts| (server.clone(), *facts)));
                 effects.extend(sibling.and_then(|sibling| self.repoint_unless_ahead(&decision, sibling)));
             }
             // This is the last step only for a replica that is ahead, which stays left behind.
             (Action::RestoreDelay { .. }, StepEnd::Done(_)) => {}
             (_, StepEnd::Done(_)) => {
-                self.repointed.insert(server.clone());
+                self.repoint.repointed.insert(server.clone());
                 self.left_behind.remove(server);
             }
             (_, end) => {
@@ -479,7 +514,7 @@ impl Machine {
         if decision.unprotected.is_some() {
             reason += "; semi-sync is off, so new commits are unprotected";
         }
-        if !self.forgotten {
+        if !self.repoint.old_channel_removed {
             reason += "; its channel from the old primary is stopped and will be removed as soon as possible";
         }
         if !self.left_behind.is_empty() {
@@ -490,7 +525,7 @@ impl Machine {
 
     pub(super) fn finish(&mut self, ending: Ending, reason: String, context: &Context<'_>) -> Vec<Effect> {
         // An earlier leader that died after the point of no return may also have sent `MakeWritable`.
-        let writable_was_sent = self.stage >= Stage::Writable || self.resumed && self.intent_committed;
+        let writable_was_sent = self.stage >= Stage::Writable || self.resumed && self.commit.intent_committed;
         let candidate_open = ending == Ending::Failed && writable_was_sent && self.stage < Stage::Repoint;
         self.enter(Stage::Finish, context.now_ms);
         let reason = match (ending, self.fences.may_still_land()) {
@@ -506,13 +541,12 @@ impl Machine {
             }
             _ => reason,
         };
-        self.ending = Some((ending, reason.clone()));
         vec![Effect::Propose(Change::FinishRecovery {
             recovery: self.recovery.id,
             ending,
             reason,
             left_behind: self.left_behind.clone().into_iter().collect(),
-            repointed: self.repointed.iter().cloned().collect(),
+            repointed: self.repoint.repointed.iter().cloned().collect(),
             candidate_open,
         })]
     }

@@ -28,10 +28,10 @@ impl Machine {
     /// Stops the receivers once a fence has disconnected the clients. Rolls an automatic failover back if the commits completed
     /// before that, because the replicas may not have received them yet.
     pub(super) fn after_cut_off(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        let ends = || self.fence_ends.values();
+        let ends = || self.fence_results.values();
         let clients_disconnected =
             ends().any(|end| matches!(end, StepEnd::Done(report) if report.note.contains(FENCE_WAS_BLOCKED)));
-        let waited_ms = context.now_ms.saturating_sub(self.since_ms);
+        let waited_ms = context.now_ms.saturating_sub(self.stage_entered_ms);
         if !clients_disconnected
             && self.fences.are_under_way()
             && waited_ms < self.policy.revoke_deadline_ms + REPORT_MS
@@ -52,11 +52,11 @@ impl Machine {
             } else {
                 Some("no node could disconnect the old primary's clients")
             };
-        self.awaits_cut_off = false;
+        self.revoke.awaits_client_disconnect = false;
         if let Some(obstacle) = obstacle {
             return self.start_undo(format!("{obstacle}, so no replica was promoted"), context);
         }
-        self.since_ms = context.now_ms;
+        self.stage_entered_ms = context.now_ms;
         self.stop_receivers(context)
     }
 }

@@ -14,7 +14,10 @@ mod world;
 
 use self::world::*;
 use super::*;
-use crate::core::plan::marks::Remembered;
+use crate::core::{
+    plan::marks::Remembered,
+    replicated::recovery::{Ending, Phase},
+};
 
 #[test]
 fn failover_runs_its_stages_in_order() {
@@ -427,7 +430,7 @@ fn mariadb_gtids_below_the_known_position_are_not_new() {
     let recovery = Recovery { decision: Some(decision), ..samples::recovery(Flavor::MariaDb) };
     let mut machine = Machine::new(recovery, Policy::default(), 0);
     let since = |machine: &Machine, now: &ServerFacts| machine.received_since(&acker.target(), now);
-    machine.sets.facts.insert(acker.server.clone(), read("0-4-113", "0-1-121"));
+    machine.inputs.facts.insert(acker.server.clone(), read("0-4-113", "0-1-121"));
     assert_eq!(since(&machine, &read("0-4-114,0-1-121", "0-1-121")), None);
     assert_eq!(since(&machine, &read("0-4-114", "0-1-122")), Some(maria("0-1-122")));
 }

@@ -5,6 +5,8 @@
 //! take effect there, the recovery stays open and the server is shown as *fence unknown*. Only a new failover
 //! can supersede it.
 
+use std::collections::BTreeMap;
+
 use crate::{
     core::{
         operation::promotion::{Context, Effect, Machine, Purpose, Stage},
@@ -38,13 +40,25 @@ pub(super) struct Unfinished {
     next_ms: Option<u64>,
 }
 
+/// The state of the `Undo` stage.
+#[derive(Debug, Clone, Default)]
+pub(super) struct UndoState {
+    /// The reason for the rollback.
+    why: Option<String>,
+    /// The start of the rollback is in the log.
+    pub(super) committed: bool,
+    failed_steps: BTreeMap<ServerId, Unfinished>,
+    /// Changes that a rollback cannot reverse, for the final reason. Earlier stages add to it too.
+    pub(super) not_undone: Vec<String>,
+}
+
 impl Machine {
     pub(super) fn start_undo(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
         assert!(
             self.stage < Stage::Commit,
             "a recovery must not be rolled back after its point of no return"
         );
-        self.cancel = Some(why.clone());
+        self.undo.why = Some(why.clone());
         // Ignore all running steps except the fence, whose result says whether the old primary must be
         // unfenced.
         self.running.retain(|_, running| running.purpose == Purpose::Fence);
@@ -53,7 +67,7 @@ impl Machine {
         let mut effects =
             vec![Effect::Propose(Change::BeginUndo { recovery: self.recovery.id, why, fence_unknown })];
         for revoked in self.recovery.revoked.clone() {
-            let was_read = self.sets.facts.contains_key(&revoked.target.server);
+            let was_read = self.inputs.facts.contains_key(&revoked.target.server);
             let is_skipped = !was_read && planted(Mistake::UndoForgetsUnknownStops);
             if self.touched.contains(&revoked.target.server) && !is_skipped {
                 let action = self.source_side_before(&revoked.target.server);
@@ -72,9 +86,9 @@ impl Machine {
     fn source_side_before(&self, server: &ServerId) -> Option<Action> {
         let decision =
             self.decision.as_ref().filter(|d| d.semi_sync_acks.is_some() && &d.candidate.server == server)?;
-        let facts = self.sets.facts.get(&decision.candidate.server).filter(|_| !self.resumed);
+        let facts = self.inputs.facts.get(&decision.candidate.server).filter(|_| !self.resumed);
         let before = facts.map(|facts| facts.semi_sync.clone()).unwrap_or_default();
-        (self.source_side_touched || self.resumed).then_some(Action::RestoreSemiSyncSource { before })
+        (self.ackers.source_enable_sent || self.resumed).then_some(Action::RestoreSemiSyncSource { before })
     }
 
     /// Returns the action that gives a donor its delay back.
@@ -116,8 +130,8 @@ impl Machine {
                     "{} has restarted since it was unfenced and was left unchanged",
                     step.target.address
                 );
-                if !self.not_undone.contains(&note) {
-                    self.not_undone.push(note);
+                if !self.undo.not_undone.contains(&note) {
+                    self.undo.not_undone.push(note);
                 }
                 self.fences.tried(&end, context.now_ms);
                 return self.maybe_finish_undo(context);
@@ -144,13 +158,13 @@ impl Machine {
             let member = cluster.and_then(|cluster| cluster.members.get(server));
             server == old || member.is_some_and(|member| member.state == MemberState::Normal)
         };
-        let held = self.sets.facts.iter().filter(|(server, _)| in_service(server));
+        let held = self.inputs.facts.iter().filter(|(server, _)| in_service(server));
         let held = held.map(|(_, facts)| facts.in_hand());
         let watermarks =
-            self.sets.marks.iter().chain(&context.known.marks).filter(|(server, _)| in_service(server));
+            self.inputs.marks.iter().chain(&context.known.marks).filter(|(server, _)| in_service(server));
         let seen = held
             .chain(watermarks.map(|(_, watermark)| watermark.held.clone()))
-            .chain(self.sets.old_primary.clone());
+            .chain(self.inputs.old_primary.clone());
         seen.map(|set| set.written_by(identity))
             .reduce(|mut all, set| {
                 all.merge(&set);
@@ -167,11 +181,11 @@ impl Machine {
         let options = self.way_home(&revoked.target.server, context);
         // An earlier leader may have got further with a candidate that was later replaced, and a superseded
         // recovery may have pointed any replica at its own candidate.
-        let moved_earlier = self.moved.contains(&revoked.target.server)
+        let moved_earlier = self.commit.taken_back.contains(&revoked.target.server)
             || (self.resumed && !self.recovery.passed_over.is_empty());
         // This recovery read the replica after killing the other nodes' sessions, and it still had its
         // original source.
-        let stayed = self.sets.facts.get(&revoked.target.server).is_some_and(|facts| {
+        let stayed = self.inputs.facts.get(&revoked.target.server).is_some_and(|facts| {
             let channel = facts.channels.iter().find(|channel| channel.name == revoked.channel);
             channel.is_some_and(|channel| channel.source == options.source)
         });
@@ -211,12 +225,14 @@ impl Machine {
         context: &Context<'_>,
     ) -> Vec<Effect> {
         let server = &step.target.server;
-        let previous = self.unfinished.remove(server);
+        let previous = self.undo.failed_steps.remove(server);
         let result = end.to_string();
         let is_new = previous.is_none_or(|previous| previous.end != result);
         if !end.is_done() {
             let next_ms = Some(context.now_ms + UNDO_AGAIN_MS);
-            self.unfinished.insert(server.clone(), Unfinished { step: step.clone(), end: result, next_ms });
+            self.undo
+                .failed_steps
+                .insert(server.clone(), Unfinished { step: step.clone(), end: result, next_ms });
         }
         let restored = end.is_done()
             && matches!(step.action, Action::RestoreSemiSyncSource { .. } | Action::RestoreDelay { .. });
@@ -236,7 +252,7 @@ impl Machine {
     /// Retries the failed rollback steps that are due.
     fn undo_again(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let mut due = Vec::new();
-        for unfinished in self.unfinished.values_mut() {
+        for unfinished in self.undo.failed_steps.values_mut() {
             if unfinished.next_ms.take_if(|next| context.now_ms >= *next).is_some() {
                 due.push(unfinished.step.clone());
             }
@@ -251,19 +267,19 @@ impl Machine {
             return Vec::new();
         }
         let mut effects: Vec<Effect> = self.reopen(context).into_iter().collect();
-        let over_time = context.now_ms.saturating_sub(self.since_ms) > UNDO_MAX_MS;
+        let over_time = context.now_ms.saturating_sub(self.stage_entered_ms) > UNDO_MAX_MS;
         // Retry if the step can end before the deadline, or while the recovery waits for the old primary
         // anyway.
-        let in_time = context.now_ms.saturating_sub(self.since_ms) + UNDO_STEP_MS <= UNDO_MAX_MS;
+        let in_time = context.now_ms.saturating_sub(self.stage_entered_ms) + UNDO_STEP_MS <= UNDO_MAX_MS;
         if in_time || self.fences.may_still_land() {
             effects.extend(self.undo_again(context));
         }
-        let will_retry = !self.unfinished.is_empty() && in_time;
+        let will_retry = !self.undo.failed_steps.is_empty() && in_time;
         let waits_for_replicas = (self.waiting_for(Purpose::Undo) && !over_time) || will_retry;
         // Nothing may be sent to the old primary after the recovery has ended (P1), so a running attempt must
         // end first.
         let waits_for_primary = self.fences.may_still_land() || self.waiting_for(Purpose::Reopen);
-        if waits_for_replicas || waits_for_primary || !self.undo_committed {
+        if waits_for_replicas || waits_for_primary || !self.undo.committed {
             return effects;
         }
         effects.extend(self.finish(Ending::Cancelled, self.undo_reason(), context));
@@ -271,16 +287,16 @@ impl Machine {
     }
 
     fn undo_reason(&self) -> String {
-        let mut reason = self.cancel.clone().unwrap_or_default();
+        let mut reason = self.undo.why.clone().unwrap_or_default();
         if self.fences.opened() {
             reason += &format!("; {} is confirmed writable", self.recovery.old_primary.address);
         }
         let waiting = self.running.values().filter(|running| running.purpose == Purpose::Undo);
         let still_running = waiting.map(|running| format!("{} has not ended", running.step));
-        let ended = self.unfinished.values().filter(|unfinished| unfinished.next_ms.is_some());
+        let ended = self.undo.failed_steps.values().filter(|unfinished| unfinished.next_ms.is_some());
         let failed = ended.map(|unfinished| format!("{} {}", unfinished.step, unfinished.end));
         let not_undone: Vec<String> =
-            self.not_undone.iter().cloned().chain(failed).chain(still_running).collect();
+            self.undo.not_undone.iter().cloned().chain(failed).chain(still_running).collect();
         if !not_undone.is_empty() {
             reason += &format!("; not rolled back: {}", not_undone.join("; "));
         }

@@ -1,7 +1,10 @@
 //! Tests that a dry run shows exactly the steps that the real run takes.
 
 use super::{super::*, world::*};
-use crate::core::plan::{choose::Sets, preview};
+use crate::core::{
+    plan::{choose::Sets, preview},
+    replicated::recovery::Ending,
+};
 
 /// Returns the steps that a dry run shows for the recovery in `world`.
 fn shown(world: &World) -> BTreeSet<String> {
