@@ -6,16 +6,12 @@
 
 use crate::{
     core::{
-        agreement::majority,
-        analysis::Finding,
+        agreement::{self, DatedVerdict},
         operation::promotion::{
             Context, Effect, Machine, Purpose, Stage,
             stages::{POINT_MS, QUICK_MS},
         },
-        replicated::{
-            State,
-            recovery::{Decision, Waiver},
-        },
+        replicated::recovery::{Decision, Recovery, Waiver},
         step::{Action, StepEnd},
         structure::{MemberState, Target},
     },
@@ -163,18 +159,19 @@ impl Machine {
         }
     }
 
-    /// By the last words of a majority it is well, and no fence has closed it. If that lasts, the failover is given up.
+    /// Returns whether a majority reports the old primary as healthy again and no fence has succeeded on it.
+    ///
+    /// The leader rolls the failover back only when such verdicts are fresh and have lasted. Here they merely
+    /// cause a wait, so the safe choice is to count each node's last verdict in the log, whatever its age.
     fn old_primary_is_back(&self, context: &Context<'_>) -> bool {
-        let State { voters, verdicts, .. } = context.state;
-        let said = verdicts.get(&self.recovery.cluster).into_iter().flat_map(|of| of.values());
-        let healthy = said.filter(|verdict| {
-            verdict.finding == Finding::Healthy
-                && verdict.epoch == self.recovery.epoch
-                && voters.contains_key(&verdict.node)
-        });
-        !self.is_switchover()
-            && !self.fence_results.values().any(StepEnd::is_done)
-            && healthy.count() >= majority(voters.len())
+        if self.is_switchover() || self.fence_results.values().any(StepEnd::is_done) {
+            return false;
+        }
+        let Recovery { cluster, epoch, old_primary, .. } = &self.recovery;
+        let logged = context.state.verdicts.get(cluster).into_iter().flat_map(|by_node| by_node.values());
+        let verdicts: Vec<DatedVerdict> =
+            logged.map(|verdict| DatedVerdict { verdict: verdict.clone(), age_ms: 0 }).collect();
+        agreement::is_over(&context.state.question(cluster, *epoch, &old_primary.server), &verdicts)
     }
 
     /// Returns the transactions that an acker has received since the decision and that the candidate lacks. A
