@@ -16,7 +16,7 @@ use std::{
     process::ExitCode,
 };
 
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::FromArgMatches as _;
 
 use self::show::{
     fit::fit,
@@ -109,7 +109,7 @@ pub fn parse() -> Cli {
 }
 
 fn try_parse() -> Result<Cli, clap::Error> {
-    let mut command = Cli::command();
+    let mut command = args::parser();
     let matches = command.try_get_matches_from_mut(std::env::args_os())?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     args::check_applicable(&cli, &matches)

@@ -3,6 +3,7 @@
 mod applicable;
 mod arrange;
 mod groups;
+mod help;
 mod import;
 mod proxy;
 mod values;
@@ -11,7 +12,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Parser, Subcommand};
 
-pub(super) use self::applicable::check_applicable;
+pub(super) use self::{applicable::check_applicable, help::parser};
 pub use self::{
     arrange::{ArrangeVerb, Switch, Threads, Way, WorkArgs},
     groups::{NodesVerb, PolicyVerb},
@@ -54,7 +55,7 @@ pub struct Cli {
     /// Print JSON with stable keys instead of text.
     #[arg(long, global = true, help_heading = "Output")]
     pub json: bool,
-    /// When to use colour.
+    /// When to use colour; `auto` means on a terminal, unless NO_COLOR is set.
     #[arg(long, global = true, value_enum, default_value_t, value_name = "WHEN", help_heading = "Output")]
     pub color: Color,
     #[command(subcommand)]
@@ -107,6 +108,12 @@ pub struct Connect {
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
+    /// Show nodes, primaries, problems and cooldowns at a glance.
+    #[command(after_help = STATUS_HELP)]
+    Status {
+        /// Show only this cluster, and list its servers.
+        cluster: Option<String>,
+    },
     /// List clusters with their primaries and problems.
     Clusters,
     /// Show a cluster's replication topology.
@@ -117,6 +124,9 @@ pub enum Verb {
         /// Print only the tree, without colour or line wrapping.
         #[arg(long)]
         plain: bool,
+        /// Print a table with column headings instead of the tree.
+        #[arg(long, conflicts_with = "plain")]
+        table: bool,
     },
     /// List current problems, most severe first.
     #[command(after_help = "For advice on a problem, run `quorate explain CODE`.")]
@@ -388,6 +398,15 @@ pub enum Verb {
         shell: clap_complete::Shell,
     },
 }
+
+const STATUS_HELP: &str = "\
+DURABILITY
+  async          a failover can lose the latest commits
+  semi-sync K/N  each commit waits for K of N replicas; `conditional` means
+                 that a server could restart writable (see `quorate check`)
+  unprotected    semi-sync is configured, but does not protect commits now
+AUTO-RECOVERY is `on`, or the reason why no automatic failover would start:
+  running, observe, off, maintenance, downtime, cooldown, backoff, rate-limited";
 
 const TREE_HELP: &str = "\
 Each line of the tree: sign, server, [lag,status,version,mode,format,extras]

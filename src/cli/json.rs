@@ -1,354 +1,376 @@
-//! Answers as JSON. Keys are stable: they are added, never renamed (docs/cli.md lists them). What is not
-//! known or not there is null, never false, zero or an empty text.
+//! Converts responses to the JSON of `--json`.
+//!
+//! The JSON is derived from the protobuf descriptors, so a field that is added to a message appears without a change here. A key
+//! is the field's name, an enum value is its lower-case name without the prefix, and an unset field or an empty string is null.
+//! Keys are stable, so the tables below list the released exceptions to these rules.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, Value as Field};
 use serde_json::{Map, Value, json};
 
-use crate::proto::v1 as pb;
+use crate::proto::{POOL, v1 as pb};
 
-/// Null for an empty text.
-pub fn text(text: &str) -> Value {
-    if text.is_empty() { Value::Null } else { Value::from(text) }
+/// The package of the messages. The tables below name fields relative to it.
+const PACKAGE_PREFIX: &str = "quorate.v1.";
+
+/// Fields whose key differs from their name.
+const RENAMED: &[(&str, &str)] = &[
+    ("Event.time_unix_ms", "time_ms"),
+    ("Operation.JobEnd.took_ms", "ms"),
+    ("Operation.started_unix_ms", "started_ms"),
+    ("RecoveryRecord.ended_unix_ms", "ended_ms"),
+    ("RecoveryRecord.epoch", "primary_epoch"),
+    ("RecoveryRecord.started_unix_ms", "started_ms"),
+    ("StepRecord.took_ms", "ms"),
+    ("Witness.epoch", "primary_epoch"),
+];
+
+/// Numbers for which zero means "none", and which are then null.
+const ZERO_IS_NULL: &[&str] = &[
+    "Changed.log_index",
+    "DiscoverResponse.log_index",
+    "Event.recovery",
+    "GroupStatus.leader",
+    "Node.feature_level",
+    "Node.state_index",
+    "Operation.id",
+    "Operation.owner_node",
+    "Operation.started_unix_ms",
+    "PolicyDocument.log_index",
+    "RecoveryRecord.ended_unix_ms",
+    "RecoveryRecord.semi_sync_acks",
+    "RecoveryRecord.supersedes",
+];
+
+/// Strings that stay `""` when they are empty.
+const EMPTY_IS_KEPT: &[&str] = &[
+    "Acknowledgement.comment",
+    "Agreement.text",
+    "Considered.address",
+    "Considered.why",
+    "Event.by",
+    "Event.text",
+    "Finding.mend",
+    "GroupStatus.group",
+    "LeftBehind.address",
+    "LeftBehind.why",
+    "ListErrantResponse.Transaction.statement",
+    "ListErrantResponse.Transaction.written_on",
+    "Live.gtid_executed",
+    "Operation.Job.text",
+    "Operation.cluster",
+    "Pause.by",
+    "Pause.why",
+    "PlannedStep.server",
+    "PlannedStep.text",
+    "ReachedBy.how",
+    "ReplicaSign.address",
+    "ServerPause.address",
+    "ServerRule.address",
+    "StandingOrder.text",
+    "StepRecord.server",
+    "Switch.by",
+    "Witness.class",
+];
+
+/// The deepest nesting of a topology tree. Deeper members are listed beside their source.
+const LEVELS_MAX: u32 = 60;
+
+/// A message of `quorate.v1` that can be printed as JSON.
+pub trait JsonMessage: prost::Message {
+    /// The message's name within the package.
+    const NAME: &'static str;
 }
 
-fn number(number: u64) -> Value {
-    if number == 0 { Value::Null } else { Value::from(number) }
+macro_rules! json_messages {
+    ($($name:ident),*) => {
+        $(impl JsonMessage for pb::$name {
+            const NAME: &'static str = stringify!($name);
+        })*
+    };
 }
 
-fn all<T>(items: &[T], each: impl Fn(&T) -> Value) -> Value {
-    Value::Array(items.iter().map(each).collect())
+json_messages! {
+    AcknowledgeResponse, Changed, CheckResponse, Cluster, ClusterSummary, DiscoverResponse, Event, ExplainResponse, GroupStatus,
+    InitResponse, ListErrantResponse, NodesChanged, Observation, Operation, Plan, PolicyDocument, Problem, RecoveryRecord,
+    Settings, Switch
 }
 
-/// A name of an enum without its prefix, lower case.
+/// Converts a message, with all of its fields.
+pub fn derive<M: JsonMessage>(message: &M) -> Value {
+    let descriptor = POOL.get_message_by_name(&format!("{PACKAGE_PREFIX}{}", M::NAME));
+    let descriptor = descriptor.expect("a generated type has the name of its message");
+    let decoded = DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice());
+    convert_message(&decoded.expect("a message matches its own descriptor"))
+}
+
+/// Converts a list of messages to an array.
+pub fn derive_all<M: JsonMessage>(messages: &[M]) -> Value {
+    messages.iter().map(derive).collect()
+}
+
+fn relative_name(field: &FieldDescriptor) -> &str {
+    field.full_name().trim_start_matches(PACKAGE_PREFIX)
+}
+
+fn key_of(field: &FieldDescriptor) -> &str {
+    RENAMED.iter().find(|(name, _)| *name == relative_name(field)).map_or(field.name(), |(_, key)| key)
+}
+
+fn convert_message(message: &DynamicMessage) -> Value {
+    let entry = |field: FieldDescriptor| {
+        let name = relative_name(&field);
+        let is_string = field.kind() == Kind::String && !field.is_list();
+        let default_is_null = field.supports_presence()
+            || ZERO_IS_NULL.contains(&name)
+            || is_string && !EMPTY_IS_KEPT.contains(&name);
+        let value = match default_is_null && !message.has_field(&field) {
+            true => Value::Null,
+            false => convert_value(&message.get_field(&field), &field.kind()),
+        };
+        (key_of(&field).to_owned(), value)
+    };
+    Value::Object(message.descriptor().fields().map(entry).collect())
+}
+
+fn convert_value(value: &Field, kind: &Kind) -> Value {
+    match value {
+        Field::Bool(flag) => json!(flag),
+        Field::I32(number) => json!(number),
+        Field::I64(number) => json!(number),
+        Field::U32(number) => json!(number),
+        Field::U64(number) => json!(number),
+        Field::F32(number) => json!(number),
+        Field::F64(number) => json!(number),
+        Field::String(text) => json!(text),
+        Field::Bytes(bytes) => json!(bytes.as_ref()),
+        Field::EnumNumber(number) => kind.as_enum().map_or(Value::Null, |values| {
+            // Every enum starts with PREFIX_UNSPECIFIED, which also stands for a value from a newer node.
+            let unspecified = values.default_value();
+            let value = values.get_value(*number).unwrap_or_else(|| unspecified.clone());
+            enum_name(value.name(), unspecified.name().trim_end_matches("UNSPECIFIED")).into()
+        }),
+        Field::Message(message) => convert_message(message),
+        Field::List(items) => items.iter().map(|item| convert_value(item, kind)).collect(),
+        Field::Map(entries) => {
+            let kind = kind.as_message().map_or(Kind::String, |entry| entry.map_entry_value_field().kind());
+            let entries = entries.iter().map(|(key, value)| {
+                let key = match convert_value(&key.clone().into(), &Kind::String) {
+                    Value::String(text) => text,
+                    number => number.to_string(),
+                };
+                (key, convert_value(value, &kind))
+            });
+            json!(entries.collect::<BTreeMap<_, _>>())
+        }
+    }
+}
+
+/// Returns the name of an enum value in lower case and without its prefix.
 pub fn enum_name(name: &str, prefix: &str) -> String {
     name.strip_prefix(prefix).unwrap_or(name).to_ascii_lowercase()
 }
 
-/// `failover`, `forced` or `switchover`.
+/// Returns `failover`, `forced` or `switchover`.
 pub fn kind_name(kind: pb::Kind) -> String {
     enum_name(kind.as_str_name(), "KIND_")
 }
 
-/// `running`, `succeeded`, `failed` or `cancelled`.
+/// Returns `running`, `succeeded`, `failed` or `cancelled`.
 pub fn state_name(state: pb::RecoveryState) -> String {
     enum_name(state.as_str_name(), "RECOVERY_STATE_")
 }
 
-/// Clusters.
-pub fn clusters(list: &[pb::ClusterSummary]) -> Value {
-    all(list, |c| {
-        json!({
-            "cluster": c.cluster, "alias": text(&c.alias), "flavor": c.flavor,
-            "primary": text(&c.primary), "primary_epoch": c.primary_epoch, "members": c.members,
-            "problems": c.problems, "blocked": c.blocked, "recovery": c.recovery,
-            "recoveries_enabled": c.recoveries_enabled, "durability": c.durability,
-        })
-    })
-}
-
-/// A cluster: its members as a tree.
-pub fn cluster(c: &pb::Cluster) -> Value {
-    let durability = c.durability.clone().unwrap_or_default();
-    json!({
-        "cluster": c.cluster, "alias": text(&c.alias), "flavor": c.flavor,
-        "primary": text(&c.primary), "primary_server": text(&c.primary_server), "primary_epoch": c.primary_epoch,
-        "generation": c.generation,
-        "durability": {"mode": durability.mode, "acks": durability.acks, "ackers": durability.ackers, "why": text(&durability.why),
-            "may_start_writable": durability.may_start_writable},
-        "tree": tree(&c.members),
-        "problems": all(&c.problems, problem),
-        "blocks": all(&c.blocks, block),
-        "recovery": c.recovery,
-        "recoveries": c.recoveries.as_ref().map(switch),
-        "maintenance": c.maintenance.as_ref().map(pause),
-        "paused": all(&c.paused, refusal),
-        "tags": sorted(&c.tags),
-        "log_index": c.log_index,
-    })
-}
-
-fn sorted(tags: &HashMap<String, String>) -> BTreeMap<&str, &str> {
-    tags.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
-}
-
-/// Members, listed depth first, as nested objects.
-fn tree(members: &[pb::Member]) -> Value {
-    let mut rest = members;
-    Value::Array(branches(&mut rest, 0, 0))
-}
-
-/// Deepest nesting; what lies deeper stands beside it.
-const LEVELS_MAX: u32 = 60;
-
-fn branches(rest: &mut &[pb::Member], depth: u32, level: u32) -> Vec<Value> {
-    let mut list = Vec::new();
-    while let Some((first, after)) = rest.split_first().filter(|(first, _)| first.depth >= depth) {
-        *rest = after;
-        let mut one = member(first);
-        let below = match level < LEVELS_MAX {
-            true => branches(rest, first.depth.saturating_add(1), level + 1),
-            false => Vec::new(),
-        };
-        one.insert("replicas".into(), Value::Array(below));
-        list.push(Value::Object(one));
-    }
-    list
-}
-
-/// One member, without those below it.
-pub fn member(m: &pb::Member) -> Map<String, Value> {
-    let value = json!({
-        "server": m.server, "address": m.address, "version": text(&m.version), "server_id": m.server_id,
-        "role": enum_name(m.role().as_str_name(), "ROLE_"), "status": m.status,
-        "source": text(&m.source), "source_server": text(&m.source_server),
-        "state": enum_name(m.state().as_str_name(), "MEMBER_STATE_"), "state_text": text(&m.state_text),
-        "datacenter": text(&m.datacenter), "region": text(&m.region), "promotion_rule": m.promotion_rule,
-        "downtime": m.downtime.as_ref().map(pause), "tags": sorted(&m.tags), "channels": m.channels,
-        "standing_order": text(&m.standing_order),
-        "fence_unknown": m.fence_unknown,
-        "last_attempt": text(&m.last_attempt), "last_attempt_age_ms": m.last_attempt_age_ms,
-        "live": m.live.as_ref().map(live),
-    });
-    match value {
-        Value::Object(map) => map,
-        _ => Map::new(),
-    }
-}
-
-fn live(l: &pb::Live) -> Value {
-    json!({
-        "age_ms": l.age_ms, "fresh": l.fresh, "read_only": l.read_only, "super_read_only": l.super_read_only,
-        "offline_mode": l.offline_mode, "writable": l.writable, "lag_s": l.lag_s,
-        "lag_by": text(&l.lag_by), "lag_by_why": text(&l.lag_by_why),
-        "receiver": text(&l.receiver), "receiver_error": text(&l.receiver_error),
-        "applier_running": l.applier_running, "applier_error": text(&l.applier_error),
-        "gtid_executed": l.gtid_executed, "gtid_ahead": text(&l.gtid_ahead), "gtid_on": l.gtid_on, "by_gtid": l.by_gtid,
-        "log_bin": l.log_bin, "log_replica_updates": l.log_replica_updates, "binlog_format": text(&l.binlog_format),
-        "semi_sync_source": l.semi_sync_source, "semi_sync_replica": l.semi_sync_replica,
-        "connections": l.connections, "max_connections": l.max_connections,
-        "sync_binlog": l.sync_binlog, "flush_log_at_trx_commit": l.flush_log_at_trx_commit,
-        "filtered": l.filtered, "dump_clients": l.dump_clients,
-    })
-}
-
-/// Failures that were only observed.
-pub fn observations(list: &[pb::Observation]) -> Value {
-    let one = |o: &pb::Observation| {
-        json!({
-            "id": o.id, "cluster": o.cluster, "alias": text(&o.alias), "code": o.code, "old_primary": o.old_primary,
-            "seen_unix_ms": o.seen_unix_ms, "would_promote": text(&o.would_promote), "why": text(&o.why),
-            "lost": text(&o.lost), "considered": all(&o.considered, considered),
-            "ended": o.ended, "new_primary": text(&o.new_primary), "what": text(&o.what),
-            "after_ms": o.ended.then_some(o.after_ms),
-        })
+/// Converts a cluster. Its members are nested under `tree`, each with its own `replicas`.
+pub fn cluster(cluster: &pb::Cluster) -> Value {
+    let mut value = derive(cluster);
+    let Some(Value::Array(members)) = value.as_object_mut().and_then(|object| object.remove("members"))
+    else {
+        return value;
     };
-    json!({"observations": all(list, one)})
+    let depths = cluster.members.iter().map(|member| member.depth);
+    value["tree"] = nest(&mut depths.zip(members).peekable(), 0, 0);
+    value
 }
 
-/// A discovery.
-pub fn discovered(d: &pb::DiscoverResponse) -> Value {
-    let members = all(
-        &d.members,
-        |m| json!({"server": m.server, "address": m.address, "source": text(&m.source), "version": text(&m.version)}),
-    );
-    json!({
-        "cluster": d.cluster, "alias": text(&d.alias), "adopted": d.adopted,
-        "members": members, "warnings": d.warnings, "log_index": number(d.log_index),
-    })
+/// Takes the members at `min_depth` or deeper from the front of a depth-first list, and nests them.
+fn nest(
+    members: &mut std::iter::Peekable<impl Iterator<Item = (u32, Value)>>,
+    min_depth: u32,
+    level: u32,
+) -> Value {
+    let mut siblings = Vec::new();
+    while let Some((depth, mut member)) = members.next_if(|(depth, _)| *depth >= min_depth) {
+        member["replicas"] = match level < LEVELS_MAX {
+            true => nest(members, depth.saturating_add(1), level + 1),
+            false => json!([]),
+        };
+        siblings.push(member);
+    }
+    Value::Array(siblings)
 }
 
-/// A problem.
-pub fn problem(p: &pb::Problem) -> Value {
-    json!({
-        "cluster": p.cluster, "alias": text(&p.alias), "code": p.code, "class": p.class, "severity": p.severity,
-        "server": text(&p.server), "text": p.text, "nodes": p.nodes, "repair": p.repair,
-        "orchestrator": text(&p.orchestrator),
-    })
+/// Converts the failures that were recorded in observe mode. `after_ms` is null until a failure has ended.
+pub fn observations(list: &[pb::Observation]) -> Value {
+    let convert = |observation: &pb::Observation| {
+        let mut value = derive(observation);
+        value["after_ms"] = observation.ended.then_some(observation.after_ms).into();
+        value
+    };
+    json!({"observations": list.iter().map(convert).collect::<Value>()})
 }
 
-/// A list of problems.
-pub fn problems(list: &[pb::Problem]) -> Value {
-    all(list, problem)
+/// Converts the policy. `settings` and `defaults` are objects by key, and their values are JSON rather than strings of JSON.
+pub fn policy(document: &pb::PolicyDocument) -> Value {
+    let by_key = |text_of: fn(&pb::Setting) -> &str| {
+        let parse = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));
+        let entries = document.settings.iter().map(|setting| (setting.key.clone(), parse(text_of(setting))));
+        Value::Object(entries.collect::<Map<_, _>>())
+    };
+    let mut value = derive(document);
+    value["settings"] = by_key(|setting| &setting.value);
+    value["defaults"] = by_key(|setting| &setting.default_value);
+    value
 }
 
-fn block(b: &pb::Block) -> Value {
-    json!({
-        "recovery": b.recovery, "cluster": b.cluster, "alias": text(&b.alias), "class": b.class, "left_ms": b.left_ms, "lifted": b.lifted,
-        "lifted_by": text(&b.lifted_by), "lifted_why": text(&b.lifted_why),
-    })
+/// Converts the policy in force for one cluster, and lists the keys that the cluster overrides.
+pub fn cluster_policy(document: &pb::ClusterPolicyDocument) -> Value {
+    let mut value = policy(&document.policy.clone().unwrap_or_default());
+    value["cluster"] = document.cluster.clone().into();
+    value["overrides"] = document.group_values.iter().map(|setting| setting.key.clone()).collect();
+    value
 }
 
-fn switch(s: &pb::Switch) -> Value {
-    json!({"enabled": s.enabled, "by": s.by, "why": text(&s.why)})
+pub fn recovery(record: &pb::RecoveryRecord) -> Value {
+    derive(record)
 }
 
-fn pause(p: &pb::Pause) -> Value {
-    json!({"by": p.by, "why": p.why, "left_ms": p.left_ms})
+pub fn operation(operation: &pb::Operation) -> Value {
+    derive(operation)
 }
 
-fn refusal(r: &pb::Refusal) -> Value {
-    json!({"reason": r.reason, "text": r.text, "metadata": r.metadata})
+pub fn operations(operations: &[pb::Operation]) -> Value {
+    derive_all(operations)
 }
 
-/// A recovery or role change.
-pub fn recovery(r: &pb::RecoveryRecord) -> Value {
-    json!({
-        "id": r.id, "cluster": r.cluster, "alias": text(&r.alias), "kind": kind_name(r.kind()),
-        "class": r.class, "code": text(&r.code), "state": state_name(r.state()),
-        "phase": enum_name(r.phase().as_str_name(), "PHASE_"), "primary_epoch": r.epoch,
-        "old_primary": r.old_primary, "new_primary": text(&r.new_primary),
-        "started_ms": r.started_unix_ms, "ended_ms": number(r.ended_unix_ms), "took_ms": r.took_ms,
-        "reason": text(&r.reason), "requested_by": text(&r.requested_by),
-        "waived": r.waived().map(|w| enum_name(w.as_str_name(), "WAIVER_")).collect::<Vec<_>>(),
-        "evidence": all(&r.evidence, node_word), "considered": all(&r.considered, considered),
-        "lost": text(&r.lost),
-        "steps": all(&r.steps, |s| json!({
-            "step": s.step, "server": s.server, "node": s.node, "outcome": s.outcome, "at_ms": s.at_ms, "ms": s.took_ms,
-        })),
-        "left_behind": all(&r.left_behind, |l| json!({"server": l.server, "address": l.address, "why": l.why})),
-        "acknowledged": r.acknowledged.as_ref().map(|a| json!({"by": a.by, "comment": a.comment, "log_ms": a.log_ms})),
-        "owner_node": r.owner_node, "semi_sync_acks": number(r.semi_sync_acks.into()),
-        "given_up": text(&r.given_up), "fence_unknown": r.fence_unknown, "supersedes": number(r.supersedes),
-        "unprotected": text(&r.unprotected),
-    })
-}
+#[cfg(test)]
+mod tests {
+    use prost_reflect::{MapKey, MessageDescriptor};
 
-/// A list of them.
-pub fn recoveries(list: &[pb::RecoveryRecord]) -> Value {
-    all(list, recovery)
-}
+    use super::*;
 
-fn considered(c: &pb::Considered) -> Value {
-    json!({"server": c.server, "address": c.address, "chosen": c.chosen, "why": c.why})
-}
+    fn descriptor(name: &str) -> MessageDescriptor {
+        POOL.get_message_by_name(&format!("{PACKAGE_PREFIX}{name}"))
+            .unwrap_or_else(|| panic!("no message {name}"))
+    }
 
-fn node_word(w: &pb::Witness) -> Value {
-    json!({
-        "node": w.node, "voter": w.voter, "finding": text(&w.finding), "class": w.class, "hard": w.hard,
-        "text": text(&w.text), "primary": text(&w.primary), "age_ms": w.age_ms, "primary_epoch": w.epoch,
-        "not_counted": text(&w.not_counted),
-        "replicas": all(&w.replicas, |s| json!({"server": s.server, "address": s.address, "sign": s.sign})),
-    })
-}
+    /// Returns a message in which every field, at any depth, has a value other than its default.
+    fn filled(descriptor: &MessageDescriptor) -> DynamicMessage {
+        let sample = |kind: Kind| match kind {
+            Kind::Message(inner) => Field::Message(filled(&inner)),
+            Kind::Enum(_) => Field::EnumNumber(1),
+            Kind::String => Field::String("x".into()),
+            Kind::Bool => Field::Bool(true),
+            Kind::Uint32 => Field::U32(7),
+            Kind::Uint64 => Field::U64(7),
+            other => panic!("add a sample value for {other:?}"),
+        };
+        let mut message = DynamicMessage::new(descriptor.clone());
+        for field in descriptor.fields() {
+            let value = match field.kind() {
+                Kind::Message(entry) if field.is_map() => Field::Map(
+                    [(MapKey::String("k".into()), sample(entry.map_entry_value_field().kind()))].into(),
+                ),
+                kind if field.is_list() => Field::List(vec![sample(kind)]),
+                kind => sample(kind),
+            };
+            message.set_field(&field, value);
+        }
+        message
+    }
 
-/// A plan.
-pub fn plan(p: &pb::Plan) -> Value {
-    json!({
-        "cluster": p.cluster, "alias": text(&p.alias), "kind": kind_name(p.kind()),
-        "old_primary": text(&p.old_primary), "new_primary": text(&p.new_primary),
-        "considered": all(&p.considered, considered), "lost": text(&p.lost),
-        "steps": all(&p.steps, |s| json!({
-            "stage": s.stage, "stage_name": s.stage_name, "step": s.step, "server": s.server, "text": s.text,
-        })),
-        "blocked_by": all(&p.blocked_by, refusal), "warnings": p.warnings,
-        "generation": p.generation, "primary_epoch": p.primary_epoch, "log_index": p.log_index,
-    })
-}
+    /// Returns the fields of a filled message that are missing or null in its JSON.
+    fn missing(descriptor: &MessageDescriptor, json: &Value) -> Vec<String> {
+        let check = |field: FieldDescriptor| {
+            let key = if relative_name(&field) == "Cluster.members" { "tree" } else { key_of(&field) };
+            let value = if field.is_list() { &json[key][0] } else { &json[key] };
+            match field.kind() {
+                _ if value.is_null() => vec![relative_name(&field).to_owned()],
+                Kind::Message(inner) if !field.is_map() => missing(&inner, value),
+                _ => Vec::new(),
+            }
+        };
+        descriptor.fields().flat_map(check).collect()
+    }
 
-/// An explanation.
-pub fn explain(e: &pb::ExplainResponse) -> Value {
-    let a = e.agreement.clone().unwrap_or_default();
-    json!({
-        "cluster": e.cluster, "alias": text(&e.alias), "primary": text(&e.primary), "primary_epoch": e.primary_epoch,
-        "witnesses": all(&e.witnesses, node_word),
-        "agreement": {
-            "agreed": a.agreed, "code": text(&a.code), "class": text(&a.class), "hard": a.hard,
-            "have": a.have, "need": a.need, "voters": a.voters, "text": a.text,
-        },
-        "blocks": all(&e.blocks, block), "against": all(&e.against, refusal), "recovery": e.recovery,
-        "orders": all(&e.orders, |o| json!({
-            "id": o.id, "server": o.server, "stage": o.stage, "recovery": o.recovery, "text": o.text,
-        })),
-        "plan": e.plan.as_ref().map(plan), "plan_refusal": e.plan_refusal.as_ref().map(refusal),
-        "reach": all(&e.reach, |r| json!({
-            "server": r.server, "source": text(&r.source), "receiver": text(&r.receiver),
-            "nodes": all(&r.nodes, |n| json!({ "node": n.node, "answers": n.answers, "how": n.how })),
-        })),
-        "log_index": e.log_index,
-    })
-}
+    fn missing_from<M: JsonMessage + Default>(convert: impl Fn(&M) -> Value) -> Vec<String> {
+        let descriptor = descriptor(M::NAME);
+        missing(&descriptor, &convert(&filled(&descriptor).transcode_to::<M>().unwrap()))
+    }
 
-/// An event.
-pub fn event(e: &pb::Event) -> Value {
-    json!({
-        "index": e.index, "part": e.part, "time_ms": e.time_unix_ms, "log_ms": e.log_ms, "kind": e.kind,
-        "cluster": text(&e.cluster), "alias": text(&e.alias), "server": text(&e.server), "recovery": number(e.recovery), "by": e.by,
-        "text": e.text,
-    })
-}
+    #[test]
+    fn no_field_of_a_response_is_left_out() {
+        let missing = [
+            missing_from(cluster),
+            missing_from(|one: &pb::Observation| {
+                observations(std::slice::from_ref(one))["observations"][0].take()
+            }),
+            missing_from(derive::<pb::AcknowledgeResponse>),
+            missing_from(derive::<pb::Changed>),
+            missing_from(derive::<pb::CheckResponse>),
+            missing_from(derive::<pb::ClusterSummary>),
+            missing_from(derive::<pb::DiscoverResponse>),
+            missing_from(derive::<pb::Event>),
+            missing_from(derive::<pb::ExplainResponse>),
+            missing_from(derive::<pb::InitResponse>),
+            missing_from(derive::<pb::ListErrantResponse>),
+            missing_from(derive::<pb::NodesChanged>),
+            missing_from(derive::<pb::Operation>),
+            missing_from(derive::<pb::RecoveryRecord>),
+            missing_from(derive::<pb::Settings>),
+        ];
+        assert_eq!(missing.concat(), [""; 0]);
+    }
 
-/// The group.
-pub fn group(g: &pb::GroupStatus) -> Value {
-    json!({
-        "group": g.group, "leader": number(g.leader), "term": g.term, "log_index": g.log_index,
-        "feature_level": g.feature_level, "answered_by": g.answered_by, "initialised": g.initialised,
-        "wiped": text(&g.wiped),
-        "nodes": all(&g.nodes, |n| json!({
-            "id": n.id, "address": n.address, "client_address": text(&n.client_address),
-            "role": enum_name(n.role().as_str_name(), "NODE_ROLE_"), "voter": n.voter, "applied": n.applied,
-            "incarnation": text(&n.incarnation), "version": text(&n.version), "datacenter": text(&n.datacenter),
-            "heard_ms": n.heard_ms, "feature_level": number(n.feature_level.into()),
-            "state_hash": text(&n.state_hash), "state_index": number(n.state_index),
-        })),
-    })
-}
+    #[test]
+    fn a_field_that_is_left_out_is_detected() {
+        let without_uptime = |message: &pb::Cluster| {
+            let mut value = cluster(message);
+            value["tree"][0]["live"].as_object_mut().unwrap().remove("uptime_s");
+            value
+        };
+        assert_eq!(missing_from(without_uptime), ["Live.uptime_s"]);
+    }
 
-/// An operation on servers.
-pub fn operation(o: &pb::Operation) -> Value {
-    json!({
-        "id": number(o.id), "cluster": o.cluster, "alias": text(&o.alias), "wish": o.wish, "state": o.state,
-        "why": text(&o.why), "requested_by": text(&o.requested_by), "started_ms": number(o.started_unix_ms),
-        "took_ms": o.took_ms, "owner_node": number(o.owner_node),
-        "jobs": all(&o.jobs, |j| json!({
-            "stage": j.stage, "server": j.server, "text": j.text, "undone_by": text(&j.undone_by),
-            "from": text(&j.from), "to": text(&j.to), "done": j.done,
-        })),
-        "steps": all(&o.steps, |s| json!({
-            "server": s.server, "outcome": s.outcome, "node": s.node, "ms": s.took_ms,
-        })),
-        "left": all(&o.left, |l| json!({"server": l.server, "why": l.why})),
-        "notes": o.notes,
-        "agreed": all(&o.agreed, |a| json!({"code": a.code, "server": a.server, "nodes": a.nodes})),
-    })
-}
+    #[test]
+    fn the_exceptions_name_existing_fields() {
+        let renamed = RENAMED.iter().map(|(name, _)| name);
+        for name in renamed.chain(ZERO_IS_NULL).chain(EMPTY_IS_KEPT) {
+            let (message, field) = name.rsplit_once('.').unwrap();
+            assert!(descriptor(message).get_field_by_name(field).is_some(), "{name}");
+        }
+    }
 
-/// A list of them.
-pub fn operations(list: &[pb::Operation]) -> Value {
-    all(list, operation)
-}
-
-/// A change that has nothing else to tell.
-pub fn changed(c: &pb::Changed) -> Value {
-    json!({"log_index": number(c.log_index), "effects": c.effects})
-}
-
-/// The policy.
-pub fn policy(p: &pb::PolicyDocument) -> Value {
-    let value = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_else(|_| Value::from(text));
-    let settings: Map<String, Value> = p.settings.iter().map(|s| (s.key.clone(), value(&s.value))).collect();
-    let defaults: Map<String, Value> =
-        p.settings.iter().map(|s| (s.key.clone(), value(&s.default_value))).collect();
-    json!({"version": p.version, "settings": settings, "defaults": defaults})
-}
-
-/// The policy in force for one cluster, with the keys that the cluster overrides.
-pub fn cluster_policy(p: &pb::ClusterPolicyDocument) -> Value {
-    let mut all = policy(&p.policy.clone().unwrap_or_default());
-    all["cluster"] = p.cluster.clone().into();
-    all["overrides"] = p.group_values.iter().map(|setting| setting.key.clone()).collect();
-    all
-}
-
-/// What people have set.
-pub fn settings(s: &pb::Settings) -> Value {
-    json!({
-        "recoveries": s.recoveries.as_ref().map(switch),
-        "clusters": all(&s.clusters, |c| json!({"cluster": c.cluster, "alias": text(&c.alias), "recoveries": c.recoveries.as_ref().map(switch)})),
-        "downtimes": all(&s.downtimes, |d| json!({"server": d.server, "address": d.address, "pause": d.pause.as_ref().map(pause)})),
-        "maintenance": all(&s.maintenance, |m| json!({"cluster": m.cluster, "alias": text(&m.alias), "pause": m.pause.as_ref().map(pause)})),
-        "rules": all(&s.rules, |r| json!({"server": r.server, "address": r.address, "rule": r.rule, "by": r.by, "left_ms": r.left_ms})),
-        "blocks": all(&s.blocks, block),
-        "tags": all(&s.tags, |t| json!({"target": t.target, "tags": sorted(&t.tags)})),
-    })
+    #[test]
+    fn unknown_values_are_null_and_known_zeros_are_kept() {
+        let live = pb::Live { lag_s: Some(0), super_read_only: Some(false), ..Default::default() };
+        let member = pb::Member { live: Some(live), role: 99, ..Default::default() };
+        let value = cluster(&pb::Cluster { members: vec![member], ..Default::default() });
+        let (member, live) = (&value["tree"][0], &value["tree"][0]["live"]);
+        assert_eq!(
+            json!([
+                live["lag_s"],
+                live["super_read_only"],
+                live["offline_mode"],
+                live["receiver"],
+                live["gtid_executed"]
+            ]),
+            json!([0, false, null, null, ""])
+        );
+        assert_eq!(
+            json!([member["role"], member["downtime"], member["tags"]]),
+            json!(["unspecified", null, {}])
+        );
+    }
 }

@@ -5,6 +5,8 @@ pub mod group;
 pub mod lists;
 pub mod paint;
 pub mod recovery;
+pub mod servers;
+pub mod status;
 pub mod tree;
 
 pub use crate::model::civil::time;
@@ -13,6 +15,13 @@ use crate::proto::v1 as pb;
 /// Returns a cluster's alias, or its id if it has no alias.
 pub fn cluster_name<'a>(alias: &'a str, id: &'a str) -> &'a str {
     if alias.is_empty() { id } else { alias }
+}
+
+/// Returns whether a cluster is in observe mode, through the global setting or its own.
+pub fn is_observed(settings: &pb::Settings, cluster_id: &str) -> bool {
+    let own =
+        settings.clusters.iter().filter(|own| own.cluster == cluster_id).flat_map(|own| &own.recoveries);
+    settings.recoveries.iter().chain(own).any(|switch| !switch.enabled && switch.observe)
 }
 
 /// Returns `text`, or a dash if it is empty.

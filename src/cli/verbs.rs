@@ -7,6 +7,7 @@ mod import;
 mod nodes;
 mod operate;
 mod settings;
+mod status;
 
 use tonic::transport::Channel;
 
@@ -61,7 +62,8 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
     let session = &mut session;
     match cli.verb {
         Verb::Clusters => clusters(session, out).await,
-        Verb::Topology { cluster, plain } => show_topology(session, out, cluster, plain).await,
+        Verb::Status { cluster } => status::run(session, out, cluster).await,
+        Verb::Topology { cluster, plain, table } => show_topology(session, out, cluster, plain, table).await,
         Verb::Problems { cluster } => problems(session, out, cluster).await,
         Verb::Check { target } => check::run(session, out, target).await,
         Verb::Explain { what } => explain(session, out, what).await,
@@ -128,7 +130,20 @@ async fn clusters(session: &mut Session, out: &Printer) -> Result<(), CliError> 
         list_clusters,
         pb::ListClustersRequest { stale: session.stale, ..Default::default() }
     )?;
-    out.print(|| json::clusters(&list.clusters), |paint| show::lists::clusters(&list.clusters, paint))
+    // A cluster's summary does not distinguish observe mode from disabled recoveries.
+    let settings = match !out.json && list.clusters.iter().any(|cluster| !cluster.recoveries_enabled) {
+        true => ask!(
+            session,
+            settings::operations,
+            get_settings,
+            pb::GetSettingsRequest { stale: session.stale }
+        )?,
+        false => pb::Settings::default(),
+    };
+    out.print(
+        || json::derive_all(&list.clusters),
+        |paint| show::lists::clusters(&list.clusters, &settings, paint),
+    )
 }
 
 async fn show_topology(
@@ -136,6 +151,7 @@ async fn show_topology(
     out: &Printer,
     cluster: Option<String>,
     plain: bool,
+    table: bool,
 ) -> Result<(), CliError> {
     let stale = session.stale;
     let cluster = match cluster {
@@ -147,7 +163,7 @@ async fn show_topology(
         let tree = show::tree::members(&response.members, Paint(false));
         return write_out(&harmless(&show::fit::fit(&tree, None), false));
     }
-    out.print(|| json::cluster(&response), |paint| show::lists::topology(&response, paint))
+    out.print(|| json::cluster(&response), |paint| show::tree::cluster(&response, table, paint))
 }
 
 async fn only_cluster(session: &mut Session) -> Result<String, CliError> {
@@ -171,17 +187,17 @@ async fn only_cluster(session: &mut Session) -> Result<String, CliError> {
 async fn problems(session: &mut Session, out: &Printer, cluster: Option<String>) -> Result<(), CliError> {
     let request = pb::ListProblemsRequest { cluster: cluster.unwrap_or_default(), stale: session.stale };
     let list = ask!(session, topology, list_problems, request)?;
-    out.print(|| json::problems(&list.problems), |paint| show::lists::problems(&list.problems, paint))
+    out.print(|| json::derive_all(&list.problems), |paint| show::lists::problems(&list.problems, paint))
 }
 
 async fn explain(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
     let response = ask!(session, recovery, explain, pb::ExplainRequest { cluster, stale: session.stale })?;
-    out.print(|| json::explain(&response), |paint| show::recovery::explain(&response, paint))
+    out.print(|| json::derive(&response), |paint| show::recovery::explain(&response, paint))
 }
 
 async fn plan(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
     let response = ask!(session, recovery, get_plan, pb::GetPlanRequest { cluster, stale: session.stale })?;
-    out.print(|| json::plan(&response), |paint| show::recovery::plan(&response, paint))
+    out.print(|| json::derive(&response), |paint| show::recovery::plan(&response, paint))
 }
 
 async fn candidate(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
@@ -206,7 +222,7 @@ async fn recoveries(
     let cluster = cluster.unwrap_or_default();
     let request = pb::ListRecoveriesRequest { cluster, limit, before: 0, stale: session.stale };
     let list = ask!(session, recovery, list_recoveries, request)?;
-    out.print(|| json::recoveries(&list.recoveries), |paint| show::recovery::list(&list.recoveries, paint))
+    out.print(|| json::derive_all(&list.recoveries), |paint| show::recovery::list(&list.recoveries, paint))
 }
 
 async fn observations(
@@ -224,7 +240,7 @@ async fn observations(
 async fn one_recovery(session: &mut Session, out: &Printer, id: u64) -> Result<(), CliError> {
     let request = pb::GetRecoveryRequest { recovery: id, stale: session.stale };
     let record = ask!(session, recovery, get_recovery, request)?;
-    out.print(|| json::recovery(&record), |paint| show::recovery::whole(&record, paint))
+    out.print(|| json::derive(&record), |paint| show::recovery::whole(&record, paint))
 }
 
 async fn discover(
@@ -243,5 +259,5 @@ async fn discover(
         by: session.by.clone(),
     };
     let found = ask!(session, topology, discover, request)?;
-    out.print(|| json::discovered(&found), |paint| show::lists::discovered(&found, dry_run, paint))
+    out.print(|| json::derive(&found), |paint| show::lists::discovered(&found, dry_run, paint))
 }

@@ -46,6 +46,7 @@ pub fn check_applicable(cli: &Cli, matches: &ArgMatches) -> Result<(), String> {
         }
         Verb::Completions { .. } if cli.json => "--json cannot be used with `completions`",
         Verb::Topology { plain: true, .. } if cli.json => "--json cannot be used with --plain",
+        Verb::Topology { table: true, .. } if cli.json => "--json cannot be used with --table",
         Verb::Events(events) if events.follow && events.from.is_some() && is_typed("limit") => {
             "--limit cannot be used with both --follow and --from: every event from that index on is shown"
         }

@@ -184,13 +184,15 @@ fn likeness(line: &Line) -> String {
         masked.push(COLUMN);
     }
     let words: Vec<&str> = masked.split(' ').collect();
-    let is_duration = |n: usize| {
-        let next = words.get(n + 1).map(|word| word.trim_end_matches(COLUMN));
-        matches!(next, Some("ms" | "s" | "min" | "h"))
+    // Durations are written as `40 ms` or `3m 20s`.
+    let is_duration = |index: usize, word: &str| {
+        let next = words.get(index + 1).map(|word| word.trim_end_matches(COLUMN));
+        let number = word.trim_end_matches(COLUMN).strip_suffix(['s', 'm', 'h', 'd']);
+        let number = number.or(matches!(next, Some("ms" | "s" | "min" | "h")).then_some(word));
+        number.is_some_and(|number| number.parse::<u64>().is_ok())
     };
-    let mask = |(n, word): (usize, &&str)| match word.parse::<u64>().is_ok() && is_duration(n) {
-        true => "0".to_owned(),
-        false => (*word).to_owned(),
+    let mask = |(index, word): (usize, &&str)| {
+        if is_duration(index, word) { "0".to_owned() } else { (*word).to_owned() }
     };
     words.iter().enumerate().map(mask).collect::<Vec<_>>().join(" ")
 }

@@ -1,41 +1,43 @@
 //! Formats clusters, problems, events, the policy, settings and discovery results.
 
-use super::{cluster_name, or_dash, paint::Paint, table, time, tree};
+use super::{cluster_name, is_observed, or_dash, paint::Paint, table, time, tree};
 use crate::{
     cli::{args::PolicyVerb, duration::spoken},
     proto::v1 as pb,
 };
 
 /// Formats a table of clusters.
-pub fn clusters(list: &[pb::ClusterSummary], paint: Paint) -> String {
+pub fn clusters(list: &[pb::ClusterSummary], settings: &pb::Settings, paint: Paint) -> String {
     if list.is_empty() {
         return "no clusters yet; add one with `quorate discover HOST:PORT`\n".into();
     }
-    let row = |c: &pb::ClusterSummary| {
-        let problems = match c.problems.is_empty() {
+    let row = |cluster: &pb::ClusterSummary| {
+        let problems = match cluster.problems.is_empty() {
             true => paint.good("none"),
-            false => paint.bad(&c.problems.join(",")),
+            false => paint.bad(&cluster.problems.join(",")),
         };
         let mut notes = Vec::new();
-        if c.blocked {
+        if cluster.blocked {
             notes.push(paint.warn("blocked"));
         }
-        if !c.recoveries_enabled {
+        if is_observed(settings, &cluster.cluster) {
+            notes.push(paint.warn("observe mode"));
+        } else if !cluster.recoveries_enabled {
             notes.push(paint.warn("recoveries disabled"));
         }
-        if let Some(id) = c.recovery {
+        if let Some(id) = cluster.recovery {
             notes.push(paint.warn(&format!("recovery {id} running")));
         }
-        if c.durability == "unprotected" {
+        if cluster.durability == "unprotected" {
             notes.push(paint.warn("unprotected"));
         }
-        let primary = if c.primary.is_empty() { paint.bad("unknown") } else { c.primary.clone() };
+        let primary = if cluster.primary.is_empty() { paint.bad("unknown") } else { cluster.primary.clone() };
         vec![
-            cluster_name(&c.alias, &c.cluster).to_owned(),
-            c.flavor.clone(),
+            cluster_name(&cluster.alias, &cluster.cluster).to_owned(),
+            cluster.flavor.clone(),
             primary,
-            c.primary_epoch.to_string(),
-            c.members.to_string(),
+            cluster.primary_epoch.to_string(),
+            cluster.members.to_string(),
             problems,
             notes.join(", "),
         ]
@@ -49,15 +51,15 @@ pub fn problems(list: &[pb::Problem], paint: Paint) -> String {
     if list.is_empty() {
         return "no problems\n".into();
     }
-    let row = |p: &pb::Problem| {
-        let nodes: Vec<String> = p.nodes.iter().map(u64::to_string).collect();
+    let row = |problem: &pb::Problem| {
+        let nodes: Vec<String> = problem.nodes.iter().map(u64::to_string).collect();
         vec![
-            paint.severity(&p.severity, &p.severity),
-            cluster_name(&p.alias, &p.cluster).to_owned(),
-            p.code.clone(),
-            or_dash(&p.server).to_owned(),
+            paint.severity(&problem.severity, &problem.severity),
+            cluster_name(&problem.alias, &problem.cluster).to_owned(),
+            problem.code.clone(),
+            or_dash(&problem.server).to_owned(),
             or_dash(&nodes.join(",")).to_owned(),
-            p.text.clone(),
+            problem.text.clone(),
         ]
     };
     let rows: Vec<Vec<String>> = list.iter().map(row).collect();
@@ -187,13 +189,13 @@ pub fn settings(settings: &pb::Settings) -> String {
     let mut lines = Vec::new();
     let switch = settings.recoveries.clone().unwrap_or_default();
     let why = if switch.why.is_empty() { String::new() } else { format!(": {}", switch.why) };
-    let state = if switch.enabled { "enabled" } else { "disabled" };
-    lines.push(format!("automatic recoveries {state} globally, by {}{why}", switch.by));
+    lines.push(format!("automatic recoveries {} globally, by {}{why}", mode(&switch), switch.by));
     for cluster in &settings.clusters {
         let switch = cluster.recoveries.clone().unwrap_or_default();
+        let name = cluster_name(&cluster.alias, &cluster.cluster);
         lines.push(format!(
-            "disabled for cluster {}, by {}: {}",
-            cluster_name(&cluster.alias, &cluster.cluster),
+            "automatic recoveries {} for cluster {name}, by {}: {}",
+            mode(&switch),
             switch.by,
             switch.why
         ));
@@ -213,6 +215,11 @@ pub fn settings(settings: &pb::Settings) -> String {
             pause.why
         ));
     }
+    for lock in &settings.locks {
+        let pause = lock.pause.clone().unwrap_or_default();
+        let left = spoken(pause.left_ms);
+        lines.push(format!("lock on {}, {left} left, by {}: {}", lock.address, pause.by, pause.why));
+    }
     for rule in &settings.rules {
         let left = rule.left_ms.map(|ms| format!(", {} left", spoken(ms))).unwrap_or_default();
         lines.push(format!("promotion rule of {}: {}, by {}{left}", rule.address, rule.rule, rule.by));
@@ -220,7 +227,7 @@ pub fn settings(settings: &pb::Settings) -> String {
     for block in settings.blocks.iter().filter(|b| !b.lifted) {
         let left = spoken(block.left_ms);
         lines.push(format!(
-            "block of {} ({}), {left} left, since recovery {}",
+            "cooldown (block) of {}, class {}, {left} left, after recovery {}",
             cluster_name(&block.alias, &block.cluster),
             block.class,
             block.recovery
@@ -234,11 +241,14 @@ pub fn settings(settings: &pb::Settings) -> String {
     lines.join("\n") + "\n"
 }
 
-fn tag(name: &str, value: &str) -> String {
-    if value.is_empty() { name.to_owned() } else { format!("{name}={value}") }
+fn mode(switch: &pb::Switch) -> &'static str {
+    match (switch.enabled, switch.observe) {
+        (true, _) => "enabled",
+        (false, true) => "in observe mode",
+        (false, false) => "disabled",
+    }
 }
 
-/// Formats a cluster's topology.
-pub fn topology(cluster: &pb::Cluster, paint: Paint) -> String {
-    tree::cluster(cluster, paint)
+fn tag(name: &str, value: &str) -> String {
+    if value.is_empty() { name.to_owned() } else { format!("{name}={value}") }
 }

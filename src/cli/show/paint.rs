@@ -1,5 +1,7 @@
 //! Terminal colours, and the escaping of all other control characters.
 
+use unicode_width::UnicodeWidthStr as _;
+
 use crate::model::words::is_plain;
 
 /// The SGR codes that [`Paint`] emits.
@@ -51,17 +53,10 @@ impl Paint {
 
 /// Returns the number of terminal columns that `text` occupies, ignoring colour codes.
 pub fn width(text: &str) -> usize {
-    let mut width = 0;
-    let mut escaped = false;
-    for c in text.chars() {
-        match (escaped, c) {
-            (false, '\x1b') => escaped = true,
-            (true, 'm') => escaped = false,
-            (true, _) => {}
-            (false, _) => width += 1,
-        }
-    }
-    width
+    let mut parts = text.split('\x1b');
+    let before_colours = parts.next().unwrap_or_default().width();
+    let after_code = |part: &str| part.split_once('m').map_or(0, |(_, visible)| visible.width());
+    before_colours + parts.map(after_code).sum::<usize>()
 }
 
 /// Escapes control characters, so that names, errors and comments from elsewhere cannot manipulate the
@@ -100,6 +95,11 @@ pub fn harmless(text: &str, json: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn width_counts_terminal_columns() {
+        assert_eq!(["db1", "東京", "e\u{301}", &Paint(true).bad("東京 dc")].map(width), [3, 4, 1, 7]);
+    }
 
     #[test]
     fn control_characters_other_than_colours_and_newlines_are_escaped() {

@@ -8,6 +8,7 @@ use crate::{
         duration::spoken,
         json::{kind_name, state_name},
     },
+    model::{gtid::GtidSet, server::Flavor},
     proto::v1 as pb,
 };
 
@@ -33,28 +34,96 @@ fn reason(record: &pb::RecoveryRecord) -> String {
     }
 }
 
+/// What a recovery's record says about lost transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DataLoss {
+    /// The recovery is still running.
+    Pending,
+    /// The recovery was rolled back before it promoted a server.
+    NotPromoted,
+    /// A switchover, or a failover that semi-sync protected.
+    None,
+    /// No loss was seen, but the old primary may have committed transactions that no replica received.
+    Unknown,
+    /// The new primary lacks transactions that the old primary is known to have committed.
+    Known,
+}
+
+impl DataLoss {
+    fn of(record: &pb::RecoveryRecord) -> Self {
+        let is_protected = record.kind() == pb::Kind::Switchover
+            || record.semi_sync_acks > 0 && !record.waived().any(|waiver| waiver == pb::Waiver::Loss);
+        match record.state() {
+            pb::RecoveryState::Running => Self::Pending,
+            pb::RecoveryState::Cancelled => Self::NotPromoted,
+            pb::RecoveryState::Succeeded if !record.lost.is_empty() => Self::Known,
+            pb::RecoveryState::Succeeded if is_protected => Self::None,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// Returns the end of a recovery's first line, which says whether data was lost.
+fn data_loss_summary(record: &pb::RecoveryRecord, paint: Paint) -> String {
+    let summary = match DataLoss::of(record) {
+        DataLoss::Pending => return String::new(),
+        DataLoss::NotPromoted => "no server was promoted".to_owned(),
+        DataLoss::None => paint.good("no acknowledged writes lost"),
+        DataLoss::Unknown => paint.warn("data loss unknown"),
+        DataLoss::Known => paint.bad(&format!("DATA LOST: {}", transactions(&record.lost))),
+    };
+    format!("; {summary}")
+}
+
+/// Describes the size of a GTID set. A MariaDB position does not say how many transactions it stands for.
+fn transactions(gtids: &str) -> String {
+    match GtidSet::parse(Flavor::MySql, gtids).map(|set| GtidSet::empty(Flavor::MySql).lacks(&set)) {
+        Ok(1) => "1 transaction".to_owned(),
+        Ok(count) => format!("{count} transactions"),
+        Err(_) => "some transactions".to_owned(),
+    }
+}
+
 /// Formats a table of recoveries.
 pub fn list(records: &[pb::RecoveryRecord], paint: Paint) -> String {
     if records.is_empty() {
         return "no recoveries\n".into();
     }
-    let row = |r: &pb::RecoveryRecord| {
+    let row = |record: &pb::RecoveryRecord| {
         vec![
-            r.id.to_string(),
-            time(r.started_unix_ms),
-            cluster_name(&r.alias, &r.cluster).to_owned(),
-            kind_name(r.kind()),
-            state(r, paint),
-            spoken(r.took_ms),
-            format!("{} -> {}", r.old_primary, or_dash(&r.new_primary)),
-            or_dash(&r.code).to_owned(),
-            if r.acknowledged.is_some() { "yes" } else { "no" }.to_owned(),
-            reason(r),
+            record.id.to_string(),
+            time(record.started_unix_ms),
+            cluster_name(&record.alias, &record.cluster).to_owned(),
+            kind_name(record.kind()),
+            state(record, paint),
+            match DataLoss::of(record) {
+                DataLoss::Pending | DataLoss::NotPromoted => "-".to_owned(),
+                DataLoss::None => "no".to_owned(),
+                DataLoss::Unknown => paint.warn("unknown"),
+                DataLoss::Known => paint.bad("YES"),
+            },
+            spoken(record.took_ms),
+            format!("{} -> {}", record.old_primary, or_dash(&record.new_primary)),
+            or_dash(&record.code).to_owned(),
+            if record.acknowledged.is_some() { "yes" } else { "no" }.to_owned(),
+            reason(record),
         ]
     };
     let rows: Vec<Vec<String>> = records.iter().map(row).collect();
     table(
-        &["ID", "STARTED (UTC)", "CLUSTER", "KIND", "STATE", "TOOK", "PRIMARY", "CODE", "ACKED", "REASON"],
+        &[
+            "ID",
+            "STARTED (UTC)",
+            "CLUSTER",
+            "KIND",
+            "STATE",
+            "DATA LOST",
+            "TOOK",
+            "PRIMARY",
+            "CODE",
+            "ACKED",
+            "REASON",
+        ],
         &rows,
     )
 }
@@ -62,12 +131,13 @@ pub fn list(records: &[pb::RecoveryRecord], paint: Paint) -> String {
 /// Formats one recovery in full.
 pub fn whole(record: &pb::RecoveryRecord, paint: Paint) -> String {
     let mut text = format!(
-        "{} {} of {}: {} after {}\n",
+        "{} {} of {}: {} after {}{}\n",
         kind_name(record.kind()),
         paint.bold(&record.id.to_string()),
         cluster_name(&record.alias, &record.cluster),
         state(record, paint),
-        spoken(record.took_ms)
+        spoken(record.took_ms),
+        data_loss_summary(record, paint)
     );
     let mut line = |label: &str, value: &str| {
         if !value.is_empty() {
@@ -89,7 +159,13 @@ pub fn whole(record: &pb::RecoveryRecord, paint: Paint) -> String {
         );
         line("fence", &paint.bad(&warning));
     }
-    line("lost", if record.lost.is_empty() { "nothing known" } else { &record.lost });
+    match DataLoss::of(record) {
+        DataLoss::Known => line("lost", &record.lost),
+        DataLoss::Unknown if record.state() == pb::RecoveryState::Succeeded => {
+            line("lost", "nothing known, but the old primary may have commits that no replica received");
+        }
+        _ => line("at risk", &record.lost),
+    }
     if !record.unprotected.is_empty() {
         line("unprotected", &paint.bad(&record.unprotected));
     }
@@ -126,9 +202,9 @@ pub fn whole(record: &pb::RecoveryRecord, paint: Paint) -> String {
 }
 
 fn candidates(considered: &[pb::Considered], paint: Paint) -> String {
-    let line = |c: &pb::Considered| {
-        let sign = if c.chosen { paint.good("*") } else { " ".into() };
-        format!("  {sign} {}: {}\n", c.address, c.why)
+    let line = |candidate: &pb::Considered| {
+        let sign = if candidate.chosen { paint.good("*") } else { " ".into() };
+        format!("  {sign} {}: {}\n", candidate.address, candidate.why)
     };
     considered.iter().map(line).collect()
 }
@@ -158,12 +234,18 @@ pub fn plan(plan: &pb::Plan, paint: Paint) -> String {
         pb::Kind::Forced => format!("if {name} were failed over by force now"),
         _ => format!("if the primary of {name} ({}) died now", or_dash(&plan.old_primary)),
     };
-    match plan.new_primary.as_str() {
-        "" => text.push_str(&format!(", {}\n", paint.bad("nobody would be promoted"))),
-        new => text.push_str(&format!(", {} would become primary\n", paint.bold(new))),
-    }
+    let operation = if plan.kind() == pb::Kind::Switchover { "switchover" } else { "failover" };
+    let outcome = match plan.new_primary.as_str() {
+        _ if !plan.blocked_by.is_empty() => paint.bad(&format!("the {operation} would be refused")),
+        "" => paint.bad("no server would be promoted"),
+        candidate => format!("{} would become primary", paint.bold(candidate)),
+    };
+    text.push_str(&format!(", {outcome}\n"));
     for refusal in &plan.blocked_by {
         text.push_str(&format!("  {} {} ({})\n", paint.bad("refused:"), refusal.text, refusal.reason));
+    }
+    if !plan.blocked_by.is_empty() && !plan.new_primary.is_empty() {
+        text.push_str(&format!("once that is resolved, {} would be promoted as follows\n", plan.new_primary));
     }
     for warning in &plan.warnings {
         text.push_str(&format!("  {} {warning}\n", paint.warn("warning:")));
@@ -173,13 +255,21 @@ pub fn plan(plan: &pb::Plan, paint: Paint) -> String {
         text.push_str(&candidates(&plan.considered, paint));
     }
     match plan.lost.as_str() {
-        "" => text.push_str("lost: nothing, as far as is known now\n"),
+        "" if plan.new_primary.is_empty() => {}
+        "" => text.push_str("data loss: none, according to the latest probes\n"),
         lost => text.push_str(&format!(
-            "lost: {lost}, which no replica held when it was last read; under writes, mostly what was on its way\n"
+            "data loss: {} ({lost}) had reached no usable replica at the latest probes; under write load, these are usually just in transit\n",
+            transactions(lost)
         )),
     }
-    let row = |s: &pb::PlannedStep| {
-        vec![format!("  {}", s.stage), s.stage_name.clone(), s.step.clone(), s.server.clone(), s.text.clone()]
+    let row = |step: &pb::PlannedStep| {
+        vec![
+            format!("  {}", step.stage),
+            step.stage_name.clone(),
+            step.step.clone(),
+            step.server.clone(),
+            step.text.clone(),
+        ]
     };
     let rows: Vec<Vec<String>> = plan.steps.iter().map(row).collect();
     if !rows.is_empty() {
@@ -227,6 +317,7 @@ fn in_short(description: &str) -> &'static str {
         ("too many connections", "full"),
         ("shutting down", "stopping"),
         ("another server", "wrong-id"),
+        ("not probed", "?"),
         ("not asked", "?"),
     ];
     labels.iter().find(|(long, _)| description.contains(long)).map_or("no", |(_, short)| short)
@@ -274,4 +365,47 @@ pub fn explain(explanation: &pb::ExplainResponse, paint: Paint) -> String {
         (None, None) => {}
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_of_a_recovery_says_whether_data_was_lost() {
+        use pb::{Kind::*, RecoveryState::*};
+        let lost = "11111111-1111-1111-1111-111111111111:560-567";
+        for (kind, state, semi_sync_acks, waives_loss, lost, ending) in [
+            (Failover, Succeeded, 0, false, lost, "; DATA LOST: 8 transactions"),
+            (Failover, Succeeded, 0, false, "0-1-500", "; DATA LOST: some transactions"),
+            (Failover, Succeeded, 0, false, "", "; data loss unknown"),
+            (Failover, Succeeded, 1, false, "", "; no acknowledged writes lost"),
+            (Forced, Succeeded, 1, true, "", "; data loss unknown"),
+            (Switchover, Succeeded, 0, false, "", "; no acknowledged writes lost"),
+            (Failover, Failed, 1, false, "", "; data loss unknown"),
+            (Failover, Cancelled, 0, false, lost, "; no server was promoted"),
+            (Failover, Running, 0, false, lost, "running after 0 ms"),
+        ] {
+            let record = pb::RecoveryRecord {
+                kind: kind.into(),
+                state: state.into(),
+                semi_sync_acks,
+                waived: waives_loss.then_some(pb::Waiver::Loss.into()).into_iter().collect(),
+                lost: lost.into(),
+                ..Default::default()
+            };
+            let text = whole(&record, Paint(false));
+            assert!(text.lines().next().unwrap().ends_with(ending), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_refused_plan_does_not_promise_a_new_primary() {
+        let allowed = pb::Plan { new_primary: "db2:3306".into(), ..Default::default() };
+        assert!(plan(&allowed, Paint(false)).contains("db2:3306 would become primary"));
+        let refused = pb::Plan { blocked_by: vec![pb::Refusal::default()], ..allowed };
+        let text = plan(&refused, Paint(false));
+        assert!(text.lines().next().unwrap().ends_with("the failover would be refused"), "{text}");
+        assert!(!text.contains("would become primary"), "{text}");
+    }
 }

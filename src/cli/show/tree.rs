@@ -7,16 +7,17 @@
 //! - db4:3306   [null,nonreplicating,8.4.2,ro,ROW,>>,GTID]
 //! ```
 
-use super::{cluster_name, fit, paint::Paint};
+use super::{cluster_name, fit, paint::Paint, servers};
 use crate::{cli::duration::spoken, proto::v1 as pb};
 
 /// The deepest level that is still indented further.
 pub const DEPTH_MAX: u32 = 100;
 
-/// Formats a summary line, the tree, and the cluster's problems and cooldowns.
-pub fn cluster(cluster: &pb::Cluster, paint: Paint) -> String {
+/// Formats a summary line, the servers as a tree or a table, and the cluster's problems and cooldowns.
+pub fn cluster(cluster: &pb::Cluster, as_table: bool, paint: Paint) -> String {
     let mut text = head(cluster, paint);
-    text.push_str(&members(&cluster.members, paint));
+    let format_members = if as_table { servers::table } else { members };
+    text.push_str(&format_members(&cluster.members, paint));
     for problem in &cluster.problems {
         let code = paint.severity(&problem.severity, &problem.code);
         text.push_str(&format!("{code}: {}\n", problem.text));
@@ -140,7 +141,8 @@ fn live_fields(member: &pb::Member, live: &pb::Live, paint: Paint) -> Vec<String
     fields
 }
 
-fn extras(member: &pb::Member, paint: Paint) -> Vec<String> {
+/// Returns the labels for a server's downtime, quarantine, fence and similar states.
+pub fn extras(member: &pb::Member, paint: Paint) -> Vec<String> {
     let mut extras = Vec::new();
     if member.downtime.is_some() {
         extras.push("downtimed".to_owned());

@@ -1,13 +1,12 @@
 //! `quorate check`: lists what would hinder a failover, each finding with its fix.
 
-use serde_json::{Value, json};
-
 use super::{ask, topology};
 use crate::{
     cli::{
         Printer,
         connect::Session,
         error::{CliError, EXIT_FOUND},
+        json,
         show::paint::Paint,
     },
     proto::v1 as pb,
@@ -16,24 +15,12 @@ use crate::{
 /// Runs the checks and prints the findings. Returns an error with exit code 5 if there are any.
 pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result<(), CliError> {
     let response = ask!(session, topology, check, pb::CheckRequest { target, own: false })?;
-    out.print(|| as_json(&response), |paint| as_text(&response, paint))?;
+    out.print(|| json::derive(&response), |paint| as_text(&response, paint))?;
     match response.findings.len() {
         0 => Ok(()),
         1 => Err(CliError::new(EXIT_FOUND, "FOUND", "1 problem to fix")),
         many => Err(CliError::new(EXIT_FOUND, "FOUND", format!("{many} problems to fix"))),
     }
-}
-
-fn as_json(response: &pb::CheckResponse) -> Value {
-    let finding = |f: &pb::Finding| {
-        let server = Some(&f.server).filter(|server| !server.is_empty());
-        json!({"check": f.check, "server": server, "text": f.text, "mend": f.mend, "nodes": f.nodes})
-    };
-    json!({
-        "findings": response.findings.iter().map(finding).collect::<Vec<_>>(),
-        "warnings": response.warnings.iter().map(finding).collect::<Vec<_>>(),
-        "servers": response.servers, "nodes": response.nodes,
-    })
 }
 
 /// Formats the findings by server. Each fix is on a line of its own, so that it can be copied.

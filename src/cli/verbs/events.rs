@@ -54,7 +54,7 @@ pub async fn run(session: &mut Session, out: &Printer, args: EventArgs) -> Resul
 
 fn print(out: &Printer, batch: &pb::EventBatch) -> Result<(), CliError> {
     for event in &batch.events {
-        out.print_line(|| json::event(event), |paint| show::lists::event(event, paint))?;
+        out.print_line(|| json::derive(event), |paint| show::lists::event(event, paint))?;
     }
     Ok(())
 }

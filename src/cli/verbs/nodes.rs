@@ -20,7 +20,7 @@ use crate::{
 /// Only the owner may read a backup.
 const BACKUP_MODE: u32 = 0o600;
 
-fn nodes(channel: Channel) -> NodesClient<Channel> {
+pub fn nodes(channel: Channel) -> NodesClient<Channel> {
     NodesClient::new(channel)
 }
 
@@ -51,7 +51,7 @@ pub async fn run(session: &mut Session, out: &Printer, verb: NodesVerb) -> Resul
     let changed = changed?;
     let group = changed.status.clone().unwrap_or_default();
     out.print(
-        || json!({"text": changed.text, "status": json::group(&group)}),
+        || json::derive(&changed),
         |paint| format!("{}\n{}", changed.text, show::group::status(&group, paint)),
     )
 }
@@ -71,13 +71,12 @@ async fn init(session: &mut Session, out: &Printer, texts: &[String]) -> Result<
     let members = texts.iter().map(|text| numbered(text)).collect::<Result<_, _>>()?;
     let request = pb::InitRequest { nodes: members };
     let group = ask!(session, nodes, init, request)?;
-    let list: Vec<_> = group.nodes.iter().map(|n| json!({"id": n.id, "address": n.address})).collect();
-    out.print(|| json!({"group": group.group, "nodes": list}), |_| show::group::initialised(&group))
+    out.print(|| json::derive(&group), |_| show::group::initialised(&group))
 }
 
 async fn status(session: &mut Session, out: &Printer) -> Result<(), CliError> {
     let group = ask!(session, nodes, status, pb::StatusRequest { stale: session.stale })?;
-    out.print(|| json::group(&group), |paint| show::group::status(&group, paint))?;
+    out.print(|| json::derive(&group), |paint| show::group::status(&group, paint))?;
     match leaderless(&group).filter(|_| !session.stale) {
         Some(why) => Err(CliError::new(EXIT_NO_LEADER, "NO_LEADER", why)),
         None => Ok(()),
@@ -85,7 +84,7 @@ async fn status(session: &mut Session, out: &Printer) -> Result<(), CliError> {
 }
 
 /// Returns an error message if the group is initialised but has no leader.
-fn leaderless(group: &pb::GroupStatus) -> Option<String> {
+pub fn leaderless(group: &pb::GroupStatus) -> Option<String> {
     if !group.initialised || !group.wiped.is_empty() || group.leader != 0 {
         return None;
     }

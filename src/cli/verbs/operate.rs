@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::{ask, recovery};
@@ -61,13 +60,13 @@ pub async fn finish(
     no_wait: bool,
 ) -> Result<(), CliError> {
     if let Some(plan) = response.plan {
-        return out.print(|| json::plan(&plan), |paint| show::recovery::plan(&plan, paint));
+        return out.print(|| json::derive(&plan), |paint| show::recovery::plan(&plan, paint));
     }
     let Some(started) = response.recovery else {
         return Err(CliError::local("the node's response contains no recovery"));
     };
     let record = if no_wait { started } else { wait(session, out, started).await? };
-    out.print(|| json::recovery(&record), |paint| show::recovery::whole(&record, paint))?;
+    out.print(|| json::derive(&record), |paint| show::recovery::whole(&record, paint))?;
     match record.state() {
         pb::RecoveryState::Failed | pb::RecoveryState::Cancelled => {
             let text = format!(
@@ -137,7 +136,7 @@ pub async fn acknowledge(
     let done = ask!(session, recovery, acknowledge, request)?;
     let ids = &done.acknowledged;
     out.print(
-        || json!({"acknowledged": ids, "log_index": done.log_index}),
+        || json::derive(&done),
         |_| match ids.is_empty() {
             true => "there are no unacknowledged recoveries\n".into(),
             false => {

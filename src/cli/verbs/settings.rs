@@ -17,7 +17,7 @@ use crate::{
     proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient},
 };
 
-fn operations(channel: Channel) -> OperationsClient<Channel> {
+pub fn operations(channel: Channel) -> OperationsClient<Channel> {
     OperationsClient::new(channel)
 }
 
@@ -38,13 +38,13 @@ pub async fn run(session: &mut Session, out: &Printer, verb: Verb) -> Result<(),
             }
             return Ok(());
         }
-        Verb::Forget { cluster: Some(cluster), .. } if cluster.contains(':') => {
-            return Err(CliError::usage(format!(
-                "{cluster} is a server's address. To forget that server, run `quorate forget \
-                 --server {cluster}`. To forget a whole cluster, give its alias or id"
-            )));
-        }
         Verb::Forget { cluster: Some(cluster), dry_run, .. } => {
+            if names_a_server(session, &cluster).await? {
+                return Err(CliError::usage(format!(
+                    "{cluster} is a server's address. To forget that server, run `quorate forget --server {cluster}`. \
+                     To forget a whole cluster, give its alias or id"
+                )));
+            }
             let request = pb::ForgetClusterRequest { cluster, request_id, validate_only: dry_run, by };
             ask!(session, topology, forget_cluster, request)
         }
@@ -110,7 +110,22 @@ pub async fn run(session: &mut Session, out: &Printer, verb: Verb) -> Result<(),
         _ => return Err(CliError::usage("not a setting")),
     };
     let changed = changed?;
-    out.print(|| json::changed(&changed), |_| show::changed(&changed))
+    out.print(|| json::derive(&changed), |_| show::changed(&changed))
+}
+
+/// Returns whether `name` is a server's address or host name. The API accepts these for a cluster, but a user who types
+/// `quorate forget db3` is unlikely to mean the whole cluster.
+async fn names_a_server(session: &mut Session, name: &str) -> Result<bool, CliError> {
+    if name.contains(':') {
+        return Ok(true);
+    }
+    let request = pb::GetClusterRequest { cluster: name.to_owned(), stale: false };
+    match ask!(session, topology, get_cluster, request) {
+        Ok(cluster) => Ok(name != cluster.alias && name != cluster.cluster),
+        // The request is still sent, because a retry with the same request id must get the first response.
+        Err(error) if error.reason == "NOT_FOUND" => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 fn pause_of(pause: PauseArgs) -> (u64, String) {
@@ -129,7 +144,7 @@ fn rule_name(rule: Rule) -> &'static str {
 
 async fn settings(session: &mut Session, out: &Printer) -> Result<(), CliError> {
     let all = ask!(session, operations, get_settings, pb::GetSettingsRequest { stale: session.stale })?;
-    out.print(|| json::settings(&all), |_| show::lists::settings(&all))
+    out.print(|| json::derive(&all), |_| show::lists::settings(&all))
 }
 
 fn sets_hooks(verb: &PolicyVerb) -> bool {
@@ -309,7 +324,7 @@ mod tests {
         }
         for (text, why) in [
             ("silence_ms", "KEY=VALUE"),
-            ("silence_ms=2parsec", "`silence_ms`: `parsec` is no unit"),
+            ("silence_ms=2parsec", "`silence_ms`: `2parsec` has an unsupported unit"),
             ("lag_s=500ms", "whole seconds"),
         ] {
             assert!(setting(text).unwrap_err().text.contains(why), "{text}");

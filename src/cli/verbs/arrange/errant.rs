@@ -1,16 +1,18 @@
 //! `quorate errant`: lists the transactions that a server has and the primary lacks, with their origin, time
 //! and tables.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{ask, client};
 use crate::{
     cli::{
         CliError, Printer,
         connect::Session,
+        json,
         show::{or_dash, paint::Paint, table, time},
         verbs::topology,
     },
+    model::address::Address,
     proto::v1 as pb,
 };
 
@@ -18,15 +20,17 @@ use crate::{
 pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result<(), CliError> {
     let request = pb::GetClusterRequest { cluster: target.clone(), stale: session.stale };
     let cluster = ask!(session, topology, get_cluster, request)?;
-    let is_single_server = cluster.members.iter().any(|member| member.address == target);
+    let named = named_members(&cluster, &target);
+    let is_named = !named.is_empty();
+    let members = if is_named { named } else { cluster.members.iter().collect() };
     let mut results = Vec::new();
-    for member in cluster.members.iter().filter(|member| !is_single_server || member.address == target) {
+    for member in members {
         let ahead = member.live.as_ref().map(|live| live.gtid_ahead.clone());
         let details = match ahead.as_deref() {
             None => None,
             // When listing a whole cluster, trust the last probe. A server that was named is always read
             // again.
-            Some("") if !is_single_server => None,
+            Some("") if !is_named => None,
             Some(_) => {
                 let request = pb::ListErrantRequest { server: member.address.clone(), stale: session.stale };
                 Some(ask!(session, client, list_errant, request)?)
@@ -36,19 +40,16 @@ pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result
     }
     out.print(
         || {
-            let server_json = |(member, ahead, details): &(
-                &pb::Member,
-                Option<String>,
-                Option<pb::ListErrantResponse>,
-            )| {
-                let errant = details.as_ref().map(|details| details.set.clone()).or_else(|| ahead.clone());
-                let transactions = details.iter().flat_map(|details| &details.transactions).map(transaction);
-                json!({
-                    "server": member.server, "address": member.address, "errant": errant,
-                    "transactions": transactions.collect::<Vec<_>>(),
-                    "unread": details.as_ref().map(|details| &details.unread).filter(|why| !why.is_empty()),
-                })
-            };
+            let server_json =
+                |(member, ahead, details): &(&pb::Member, Option<String>, Option<pb::ListErrantResponse>)| {
+                    let errant =
+                        details.as_ref().map(|details| details.set.clone()).or_else(|| ahead.clone());
+                    let mut details = json::derive(&details.clone().unwrap_or_default());
+                    json!({
+                        "server": member.server, "address": member.address, "errant": errant,
+                        "transactions": details["transactions"].take(), "unread": details["unread"].take(),
+                    })
+                };
             results.iter().map(server_json).collect::<Vec<_>>().into()
         },
         |paint| {
@@ -60,11 +61,17 @@ pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result
     )
 }
 
-fn transaction(errant: &pb::list_errant_response::Transaction) -> Value {
-    json!({
-        "gtid": errant.gtid, "time_unix_ms": errant.time_unix_ms, "server_id": errant.server_id, "written_on": errant.written_on,
-        "connection": errant.connection, "tables": errant.tables, "statement": errant.statement,
-    })
+/// Returns the members that `target` names by address. The result is empty if it is the cluster's alias or id.
+fn named_members<'a>(cluster: &'a pb::Cluster, target: &str) -> Vec<&'a pb::Member> {
+    if target == cluster.alias || target == cluster.cluster {
+        return Vec::new();
+    }
+    let is_named = |member: &&pb::Member| {
+        let Ok(address) = member.address.parse::<Address>() else { return false };
+        Address::parse_with_port(target, address.port)
+            .is_ok_and(|named| named == address || named.is_short_for(&address))
+    };
+    cluster.members.iter().filter(is_named).collect()
 }
 
 fn text(

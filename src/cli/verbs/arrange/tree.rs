@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::Read,
+    net::Ipv6Addr,
     process::Command,
 };
 
@@ -63,14 +64,20 @@ impl<'a> Line<'a> {
         let unsigned = rest.trim_start_matches(['+', '-']);
         let (signed, rest) = (unsigned.len() < rest.len(), unsigned.trim_start());
         // The brackets of an IPv6 address do not start the ignored `[...]` part.
-        let ipv6_end = rest.find("]:").filter(|_| rest.starts_with('[')).unwrap_or(0);
+        let bracketed = rest.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+        let ipv6 =
+            bracketed.filter(|(host, after)| after.starts_with(':') || host.parse::<Ipv6Addr>().is_ok());
+        let ipv6_end = ipv6.map_or(0, |(host, _)| host.len() + 1);
         let name = rest[..rest[ipv6_end..].find(['[', '#', '<']).map_or(rest.len(), |end| ipv6_end + end)]
             .trim_end();
-        match name.parse::<Address>() {
+        // The node resolves a host without a port, so any port will do to validate the name.
+        let has_port = name.contains(':') && !name.ends_with(']');
+        let address = if has_port { name.parse::<Address>() } else { format!("{name}:1").parse() };
+        match address {
             Ok(_) => Ok(Some(Self { front, signed, name })),
             Err(_) if name.is_empty() => Ok(None),
             Err(_) if !signed && is_prose(name, front.is_empty()) => Ok(None),
-            Err(why) => Err(why.to_string()),
+            Err(_) => Err(format!("`{name}` is not a server; write HOST:PORT or HOST")),
         }
     }
 }
@@ -193,12 +200,19 @@ mod tests {
     }
 
     #[test]
+    fn a_host_needs_no_port() {
+        let edge = |server: &str, source: &str| (server.to_owned(), source.to_owned());
+        let edges = read("db1\n+ db2:3306\n  + [::1] [0s,ok]\n");
+        assert_eq!(edges, Ok(vec![edge("db2:3306", "db1"), edge("[::1]", "db2:3306")]));
+    }
+
+    #[test]
     fn an_invalid_tree_is_rejected_with_its_line() {
         for (text, why) in [
             ("db1:3306\n+ db2:3306\n+ db2:3306\n", "twice"),
             ("db1:3306\n+ db 2\n", "line 2"),
-            ("db1:3306\n  db2\n    db3:3306\n", "line 2"),
-            ("db1\n+ db2:3306\n  + db3:3306\n", "line 1"),
+            ("db1:3306\n  db2:x\n    db3:3306\n", "line 2"),
+            ("db1:\n+ db2:3306\n  + db3:3306\n", "line 1"),
             ("db1:3306\n    db2:3306\n\tdb3:3306\n", "line 3: the indentation mixes tabs and spaces"),
             ("db1:3306\n+ db2:3306\n  + db1:3306\n", "twice"),
             ("", "no tree"),

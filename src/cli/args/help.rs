@@ -1,0 +1,241 @@
+//! The layout of `--help`: the subcommands grouped by task, and the examples of each subcommand.
+
+use std::fmt::Write as _;
+
+use clap::{Arg, CommandFactory as _};
+
+use super::Cli;
+
+/// The top-level subcommands by task, in the order of the help.
+#[rustfmt::skip]
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Monitor clusters", &["status", "clusters", "topology", "problems", "explain", "events"]),
+    ("Prepare for a failure", &["check", "plan", "candidate", "promotion-rule", "semi-sync"]),
+    ("Fail over and switch over", &["switchover", "failover", "recoveries", "recovery", "ack"]),
+    ("Control automatic recovery", &["recoveries-enabled", "downtime", "maintenance", "observations", "settings", "policy"]),
+    ("Change the replication topology", &["move", "regroup", "swap", "pair", "arrange", "detach", "attach", "operations"]),
+    ("Maintain and repair servers", &["drain", "evacuate", "return", "replica", "errant", "confirm", "read-only", "delay", "flush-logs", "purge-logs"]),
+    ("Add, name and remove clusters", &["discover", "import", "take-over", "alias", "tag", "forget"]),
+    ("Run Quorate", &["serve", "proxy", "nodes", "completions"]),
+];
+
+/// Example command lines, without the leading `quorate`. The help of a subcommand shows those that start with its name.
+const EXAMPLES: &[&str] = &[
+    "ack 4711 --comment 'disk replaced'",
+    "ack --cluster orders --comment 'reviewed, ticket T-1234'",
+    "alias db1:3306 orders",
+    "alias orders --remove",
+    "arrange orders --edit",
+    "arrange orders tree.txt --dry-run",
+    "attach db3:3306",
+    "candidate orders",
+    "check orders",
+    "check db1:3306",
+    "clusters",
+    "clusters --json",
+    "completions bash",
+    "confirm db1:3306",
+    "delay db4:3306 1h",
+    "delay db4:3306 0s",
+    "detach db3:3306",
+    "discover db1.example:3306 --alias orders",
+    "downtime db1:3306 --for 2h --why 'kernel upgrade'",
+    "downtime db1:3306 --end",
+    "drain db2:3306 --for 1h --why 'kernel upgrade'",
+    "errant orders",
+    "errant db3:3306 --adopt --dry-run",
+    "evacuate --datacenter dc1 --for 4h --why 'power maintenance'",
+    "events --cluster orders -n 20",
+    "events --follow --json",
+    "explain orders",
+    "explain DeadPrimary",
+    "explain CLUSTER_BLOCKED",
+    "failover orders --dry-run",
+    "failover orders --waive verdict --waive loss",
+    "flush-logs db1:3306",
+    "forget --server db4:3306",
+    "forget orders --dry-run",
+    "import orchestrator --config orc.json --api http://orc:3000 --dry-run",
+    "import orchestrator --config orc.json --sqlite orchestrator.db",
+    "maintenance orders --for 30m --why 'network change'",
+    "maintenance orders --end",
+    "move db3:3306 db4:3306 --below db2:3306 --dry-run",
+    "move --replicas-of db2:3306 --below db5:3306 --matching 'db-eu-*'",
+    "move db3:3306 --up",
+    "nodes init 1=10.0.0.1:7101 2=10.0.1.1:7101 3=10.0.2.1:7101",
+    "nodes status",
+    "nodes add 4=10.0.3.1:7101",
+    "nodes make-voter 4",
+    "nodes remove 2",
+    "nodes replace 2 4=10.0.3.1:7101",
+    "nodes transfer-leader 2",
+    "nodes backup quorate.backup",
+    "nodes restore --config /etc/quorate/quorate.toml quorate.backup",
+    "nodes rebuild --config /etc/quorate/quorate.toml --unsafe",
+    "observations orders",
+    "operations orders --limit 5",
+    "pair db2:3306",
+    "pair db2:3306 --end",
+    "plan orders",
+    "policy get --changed",
+    "policy get --cluster orders block_for_ms",
+    "policy set block_for_ms=1h silence_ms=1500",
+    "policy set drain_policy=next_candidate --dry-run",
+    "policy set --cluster orders allow_known_loss=false",
+    "policy unset silence_ms",
+    "policy unset --cluster orders allow_known_loss",
+    "problems",
+    "problems orders",
+    "promotion-rule db2:3306 prefer",
+    "promotion-rule db4:3306 must-not --for 1d",
+    "proxy --listen 127.0.0.1:3306=orders",
+    "proxy --listen /run/quorate/orders.sock=orders",
+    "proxy --listen 127.0.0.1:3307=orders:replicas,max-lag=5s,or-primary",
+    "purge-logs db1:3306 --before binlog.000120 --dry-run",
+    "read-only on db3:3306",
+    "recoveries orders --limit 5",
+    "recoveries-enabled observe --why 'trial beside orchestrator'",
+    "recoveries-enabled off --cluster orders --why 'migration'",
+    "recoveries-enabled on",
+    "recovery 4711",
+    "regroup db2:3306 --dry-run",
+    "replica stop db3:3306",
+    "replica skip db3:3306 --dry-run",
+    "return db2:3306",
+    "return --datacenter dc1",
+    "semi-sync on orders --acks 2",
+    "semi-sync off orders",
+    "serve --config /etc/quorate/quorate.toml",
+    "serve --config /etc/quorate/quorate.toml --check",
+    "settings",
+    "status",
+    "status orders",
+    "swap db3:3306 --dry-run",
+    "switchover orders --dry-run",
+    "switchover orders --to db2:3306",
+    "tag db3:3306 --set role=backup",
+    "tag orders --set domain=orders.db.example",
+    "tag db3:3306 --remove role",
+    "take-over db1.example:3306 --dry-run",
+    "topology orders",
+    "topology orders --table",
+];
+
+const GLOBAL_OPTIONS_HINT: &str = "`quorate --help` lists the global options, such as --endpoint and --json.";
+
+/// Returns the command-line parser with its complete help.
+pub fn parser() -> clap::Command {
+    let root = Cli::command();
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}Global options:\n{{options}}{{after-help}}",
+        grouped_subcommands(&root)
+    );
+    // clap copies a global option into every subcommand that does not define it. Defining hidden copies keeps these
+    // options from burying a subcommand's own options and examples.
+    let globals: Vec<Arg> =
+        root.get_arguments().filter(|arg| arg.is_global_set()).map(|arg| arg.clone().hide(true)).collect();
+    root.help_template(template).mut_subcommands(|command| with_examples(command, "").args(&globals))
+}
+
+fn grouped_subcommands(root: &clap::Command) -> String {
+    let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+    let mut text = String::new();
+    for (heading, names) in GROUPS {
+        let _ = writeln!(text, "{heading}:");
+        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let _ = writeln!(text, "  {:<width$}  {about}", command.get_name());
+        }
+        text.push('\n');
+    }
+    text
+}
+
+/// Appends the examples to the help of a subcommand and of those below it. `parent` is empty or ends with a space.
+fn with_examples(command: clap::Command, parent: &str) -> clap::Command {
+    let path = format!("{parent}{} ", command.get_name());
+    let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
+    let examples = EXAMPLES.iter().filter(|example| format!("{example} ").starts_with(&path));
+    let examples: String = examples.map(|example| format!("  quorate {example}\n")).collect();
+    command
+        .after_help(format!("{notes}Examples:\n{examples}\n{GLOBAL_OPTIONS_HINT}"))
+        .mut_subcommands(|subcommand| with_examples(subcommand, &path))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    /// Returns every subcommand at any depth.
+    fn descendants(command: &clap::Command) -> Vec<&clap::Command> {
+        command.get_subcommands().flat_map(|child| [vec![child], descendants(child)].concat()).collect()
+    }
+
+    /// Splits a command line at the spaces outside single quotes.
+    fn arguments(line: &str) -> Vec<&str> {
+        let mut arguments = vec!["quorate"];
+        for (index, part) in line.split('\'').enumerate() {
+            match index % 2 {
+                0 => arguments.extend(part.split_whitespace()),
+                _ => arguments.push(part),
+            }
+        }
+        arguments
+    }
+
+    #[test]
+    fn every_subcommand_is_in_exactly_one_group() {
+        let root = Cli::command();
+        let mut defined: Vec<&str> = root.get_subcommands().map(clap::Command::get_name).collect();
+        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        defined.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, defined);
+    }
+
+    #[test]
+    fn the_list_of_subcommands_and_the_examples_fit_80_columns() {
+        let examples: String = EXAMPLES.iter().map(|example| format!("  quorate {example}\n")).collect();
+        let text = grouped_subcommands(&Cli::command()) + &examples;
+        let too_wide: Vec<&str> = text.lines().filter(|line| line.len() > 80).collect();
+        assert!(too_wide.is_empty(), "{too_wide:#?}");
+    }
+
+    #[test]
+    fn every_subcommand_has_an_example_and_describes_its_arguments() {
+        for command in descendants(&parser()) {
+            let name = command.get_name();
+            let footer = command.get_after_help().unwrap().to_string();
+            assert!(footer.contains("Examples:\n  quorate "), "`{name}` has no example");
+            for arg in command.get_arguments() {
+                let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+                assert!(help.split(' ').count() >= 3, "`{name}`: {} is described as `{help}`", arg.get_id());
+            }
+        }
+    }
+
+    #[test]
+    fn every_example_is_a_valid_command_line() {
+        for example in EXAMPLES {
+            let matches = parser().try_get_matches_from(arguments(example));
+            let matches = matches.unwrap_or_else(|error| panic!("{example}: {error}"));
+            let cli = Cli::from_arg_matches(&matches).unwrap();
+            assert_eq!(super::super::check_applicable(&cli, &matches), Ok(()), "{example}");
+        }
+    }
+
+    #[test]
+    fn global_options_work_before_and_after_a_subcommand() {
+        for line in [
+            "--timeout 5s --json --endpoint a:1,b:2 nodes status",
+            "nodes --timeout 5s --json --endpoint a:1,b:2 status",
+            "nodes status --timeout 5s --json --endpoint a:1,b:2",
+        ] {
+            let cli = Cli::from_arg_matches(&parser().get_matches_from(arguments(line))).unwrap();
+            assert_eq!((cli.connect.timeout.ms(), cli.json), (5_000, true), "{line}");
+            assert_eq!(cli.connect.endpoints, ["a:1", "b:2"], "{line}");
+        }
+    }
+}

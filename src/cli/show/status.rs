@@ -1,0 +1,213 @@
+//! Formats the overview of `quorate status`.
+
+use super::{cluster_name, is_observed, or_dash, paint::Paint, servers, table};
+use crate::{
+    cli::{duration::spoken, json::enum_name},
+    proto::v1 as pb,
+};
+
+/// The most rows of one section, so that a large fleet still fits on about one screen.
+const ROWS_MAX: usize = 10;
+
+/// The responses that the overview is made from.
+pub struct Status<'a> {
+    pub group: &'a pb::GroupStatus,
+    pub clusters: &'a [pb::Cluster],
+    pub settings: &'a pb::Settings,
+    /// The clusters were read from one node's local state, without a leader.
+    pub stale: bool,
+    /// Each cluster's servers are listed too.
+    pub lists_servers: bool,
+}
+
+/// Formats the overview.
+pub fn text(status: &Status<'_>, paint: Paint) -> String {
+    let mut sections = vec![nodes(status, paint)];
+    if status.clusters.is_empty() {
+        sections.push(super::lists::clusters(&[], status.settings, paint));
+        return sections.join("\n");
+    }
+    sections.push(clusters(status, paint));
+    if status.lists_servers {
+        sections.extend(status.clusters.iter().map(|cluster| servers::table(&cluster.members, paint)));
+    }
+    sections
+        .push(problems(status.clusters, paint) + &cooldowns(status.clusters) + &suspensions(status.clusters));
+    sections.join("\n")
+}
+
+/// Returns whether a failure of the primary would be recovered automatically now: `on`, or the reason why not (`running`,
+/// `observe`, `off`, `maintenance`, `downtime`, `cooldown`, `backoff` or `rate-limited`).
+pub fn recovery_mode(cluster: &pb::Cluster, settings: &pb::Settings) -> &'static str {
+    match cluster.paused.first().map(|refusal| refusal.reason.as_str()) {
+        _ if cluster.recovery.is_some() => "running",
+        _ if is_observed(settings, &cluster.cluster) => "observe",
+        None => "on",
+        Some("MAINTENANCE") => "maintenance",
+        Some("DOWNTIME") => "downtime",
+        Some("CLUSTER_BLOCKED") => "cooldown",
+        Some("BACK_OFF") => "backoff",
+        Some("FLEET_BREAKER") => "rate-limited",
+        Some(_) => "off",
+    }
+}
+
+fn name(cluster: &pb::Cluster) -> &str {
+    cluster_name(&cluster.alias, &cluster.cluster)
+}
+
+fn nodes(status: &Status<'_>, paint: Paint) -> String {
+    let group = status.group;
+    let leader = match group.leader {
+        0 => paint.bad("no leader, so no failover is possible"),
+        id => format!("leader is node {id}"),
+    };
+    let mut text = format!("group {}: {leader}\n", paint.bold(&group.group));
+    if status.stale {
+        let note = format!("this is the local state of node {}, which may be out of date", group.answered_by);
+        text.push_str(&format!("{}\n", paint.warn(&note)));
+    }
+    let row = |node: &pb::Node| {
+        let role = enum_name(node.role().as_str_name(), "NODE_ROLE_");
+        let role = if node.role() == pb::NodeRole::Unreachable { paint.bad(&role) } else { role };
+        vec![node.id.to_string(), node.address.clone(), role, or_dash(&node.datacenter).to_owned()]
+    };
+    let rows: Vec<Vec<String>> = group.nodes.iter().map(row).collect();
+    text + &table(&["NODE", "ADDRESS", "ROLE", "DATACENTER"], &rows)
+}
+
+/// Formats the table of clusters. Those that need attention come first.
+fn clusters(status: &Status<'_>, paint: Paint) -> String {
+    let mut clusters: Vec<&pb::Cluster> = status.clusters.iter().collect();
+    clusters.sort_by_key(|cluster| {
+        let worst = cluster.problems.iter().map(severity_rank).min();
+        (worst.unwrap_or(u8::MAX), recovery_mode(cluster, status.settings) == "on")
+    });
+    let row = |cluster: &&pb::Cluster| {
+        let replicas = || cluster.members.iter().filter(|member| member.role() != pb::Role::Primary);
+        let is_healthy = |member: &&pb::Member| member.status == "ok" && !member.source.is_empty();
+        let (healthy, total) = (replicas().filter(is_healthy).count(), replicas().count());
+        let health = format!("{healthy} of {total} ok");
+        vec![
+            name(cluster).to_owned(),
+            primary(cluster, paint),
+            if healthy < total { paint.warn(&health) } else { health },
+            durability(cluster, paint),
+            match recovery_mode(cluster, status.settings) {
+                "on" if status.group.leader == 0 => paint.bad("no leader"),
+                "on" => paint.good("on"),
+                mode => paint.warn(mode),
+            },
+        ]
+    };
+    let rows: Vec<Vec<String>> = clusters.iter().take(ROWS_MAX).map(row).collect();
+    table(&["CLUSTER", "PRIMARY", "REPLICAS", "DURABILITY", "AUTO-RECOVERY"], &rows)
+        + &omitted(clusters.len(), "clusters")
+}
+
+fn primary(cluster: &pb::Cluster, paint: Paint) -> String {
+    let Some(member) = cluster.members.iter().find(|member| member.address == cluster.primary) else {
+        return paint.bad("unknown");
+    };
+    match &member.live {
+        Some(live) if live.fresh && live.writable => member.address.clone(),
+        Some(live) if live.fresh => paint.bad(&format!("{} (read-only)", member.address)),
+        _ if member.status == "unchecked" => paint.warn(&format!("{} (no probe)", member.address)),
+        _ => paint.bad(&format!("{} (no reply)", member.address)),
+    }
+}
+
+fn durability(cluster: &pb::Cluster, paint: Paint) -> String {
+    let durability = cluster.durability.clone().unwrap_or_default();
+    let semi_sync = format!("semi-sync {}/{}", durability.acks, durability.ackers.len());
+    match durability.mode.as_str() {
+        "semi_sync" if durability.may_start_writable.is_empty() => semi_sync,
+        "semi_sync" => paint.warn(&format!("{semi_sync}, conditional")),
+        "unprotected" => paint.warn("unprotected"),
+        _ => "async".to_owned(),
+    }
+}
+
+fn severity_rank(problem: &pb::Problem) -> u8 {
+    match problem.severity.as_str() {
+        "critical" => 0,
+        "warning" => 1,
+        _ => 2,
+    }
+}
+
+fn problems(clusters: &[pb::Cluster], paint: Paint) -> String {
+    let mut problems: Vec<&pb::Problem> = clusters.iter().flat_map(|cluster| &cluster.problems).collect();
+    problems.sort_by_key(|problem| severity_rank(problem));
+    let line = |problem: &pb::Problem| {
+        let code = paint.severity(&problem.severity, &format!("{} {}", problem.severity, problem.code));
+        format!("{}: {code}: {}", cluster_name(&problem.alias, &problem.cluster), problem.text)
+    };
+    section("problems", problems.into_iter().map(line).collect(), "problems")
+}
+
+fn cooldowns(clusters: &[pb::Cluster]) -> String {
+    let line = |block: &pb::Block| {
+        let (cluster, id) = (cluster_name(&block.alias, &block.cluster), block.recovery);
+        format!(
+            "{cluster}: expires in {}; to end it now: `quorate ack {id} --comment ...`",
+            spoken(block.left_ms)
+        )
+    };
+    section("cooldowns", clusters.iter().flat_map(|cluster| &cluster.blocks).map(line).collect(), "settings")
+}
+
+/// Formats the maintenance windows and downtimes, if there are any.
+fn suspensions(clusters: &[pb::Cluster]) -> String {
+    let line = |subject: &str, kind: &str, pause: &pb::Pause| {
+        format!("{subject}: {kind} by {}, expires in {}: {}", pause.by, spoken(pause.left_ms), pause.why)
+    };
+    let mut lines = Vec::new();
+    for cluster in clusters {
+        lines.extend(cluster.maintenance.iter().map(|pause| line(name(cluster), "maintenance", pause)));
+        for member in &cluster.members {
+            lines.extend(member.downtime.iter().map(|pause| line(&member.address, "downtime", pause)));
+        }
+    }
+    if lines.is_empty() { String::new() } else { section("maintenance and downtimes", lines, "settings") }
+}
+
+/// Formats a heading with its lines. `command` is the subcommand that lists all of them.
+fn section(heading: &str, lines: Vec<String>, command: &str) -> String {
+    if lines.is_empty() {
+        return format!("{heading}: none\n");
+    }
+    let shown: String = lines.iter().take(ROWS_MAX).map(|line| format!("  {line}\n")).collect();
+    format!("{heading}:\n{shown}{}", omitted(lines.len(), command))
+}
+
+fn omitted(total: usize, command: &str) -> String {
+    match total.saturating_sub(ROWS_MAX) {
+        0 => String::new(),
+        count => format!("  ... and {count} more; `quorate {command}` lists all\n"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::show::fit::fit;
+
+    #[test]
+    fn a_large_fleet_is_cut_short_with_its_worst_cluster_first() {
+        let cluster = |number| pb::Cluster { alias: format!("c{number}"), ..Default::default() };
+        let mut clusters: Vec<pb::Cluster> = (0..100).map(cluster).collect();
+        clusters[70].problems.push(pb::Problem { severity: "critical".into(), ..Default::default() });
+        let (group, settings) = (pb::GroupStatus::default(), pb::Settings::default());
+        let status = Status {
+            group: &group,
+            clusters: &clusters,
+            settings: &settings,
+            stale: false,
+            lists_servers: false,
+        };
+        let output = fit(&text(&status, Paint(false)), None);
+        assert!(output.contains("AUTO-RECOVERY\nc70 ") && output.contains("... and 90 more"), "{output}");
+        assert!(output.lines().count() <= 24, "{output}");
+    }
+}
