@@ -109,7 +109,7 @@ fn a_non_acker_is_preferred_and_enough_ackers_must_remain() {
     let mut case = Case::new();
     case.semi_sync(3, &[2, 3, 4]);
     let refused = case.choose().unwrap_err().to_string();
-    let why = "a commit waits for 3 acknowledgements, and 2 ackers would be left";
+    let why = "a commit waits for 3 acknowledgements, and only 2 semi-sync replicas would be left";
     assert!(refused.contains(&format!("db3:3306: {why}; db4:3306: {why}")), "{refused}");
 }
 
@@ -131,7 +131,7 @@ fn each_rule_passes_a_replica_over() {
         (|case, n| case.channel(n).receiver = Receiver::Stopped, "its IO thread is not running"),
         (|case, n| case.facts(n).channels.clear(), "it is not a replica"),
         (|case, n| drop(case.sets.facts.remove(&id(n))), "it is unreachable"),
-        (|case, n| case.member(n).source = Some(id(2)), "it is no direct replica of the primary"),
+        (|case, n| case.member(n).source = Some(id(2)), "it is not a direct replica of the primary"),
         (|case, n| case.member(n).channels = 2, "it is not in service, or has several sources"),
         (
             |case, n| case.member(n).state = MemberState::Changed { what: "server_id".into() },
