@@ -171,10 +171,7 @@ pub enum Finding {
     /// The node sees no failure of the primary.
     Healthy,
     /// The node lacks the probe results to decide. The verdict does not count as a vote.
-    Blind {
-        /// Why.
-        why: String,
-    },
+    Blind { why: String },
     /// The node sees a problem with the primary.
     Failure { class: Class, code: Code, evidence: Evidence },
 }

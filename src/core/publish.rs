@@ -27,7 +27,6 @@ use crate::{
 pub struct Event {
     /// The event's id. It stays the same when a delivery is repeated.
     pub key: String,
-    /// What kind.
     pub kind: String,
     /// The wall time in Unix milliseconds.
     pub time_ms: u64,

@@ -8,7 +8,6 @@ use crate::model::server::{ClusterId, ServerId};
 /// One possible candidate, with the reason why it was or was not chosen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Considered {
-    /// Who.
     pub server: ServerId,
     pub address: String,
     pub chosen: bool,
@@ -77,27 +76,14 @@ pub enum Refusal {
         scope: String,
         /// The operator who set the switch, or `policy`.
         by: String,
-        /// Why.
         why: String,
     },
     /// The primary is in downtime.
     #[error("the primary is in downtime, owner {by}: {why}; {left_s} s left")]
-    Downtime {
-        /// Who.
-        server: ServerId,
-        by: String,
-        /// Why.
-        why: String,
-        left_s: u64,
-    },
+    Downtime { server: ServerId, by: String, why: String, left_s: u64 },
     /// The cluster is in maintenance.
     #[error("the cluster is in maintenance, owner {by}: {why}; {left_s} s left")]
-    Maintenance {
-        by: String,
-        /// Why.
-        why: String,
-        left_s: u64,
-    },
+    Maintenance { by: String, why: String, left_s: u64 },
     /// The request was planned on a state that has since changed.
     #[error("the {what} changed from {then} to {now} in the meantime; try again")]
     Outdated {
@@ -130,7 +116,6 @@ pub enum Refusal {
     /// The recovery is in the wrong phase for the command, or belongs to another leader.
     #[error("recovery {recovery} is {is}, but must be {needs}")]
     WrongPhase {
-        /// Which.
         recovery: u64,
         /// The current phase and owner.
         is: String,

@@ -130,7 +130,6 @@ pub struct AuditEntry {
     pub at_ms: u64,
     /// The wall time in Unix milliseconds, for display.
     pub wall_ms: u64,
-    /// What kind.
     pub kind: EventKind,
     /// `None` for an event about the whole group.
     pub cluster: Option<ClusterId>,

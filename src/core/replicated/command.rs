@@ -87,7 +87,6 @@ pub enum Change {
     },
     /// Adds members or updates existing ones.
     UpdateMembers {
-        /// Whose.
         cluster: ClusterId,
         generation: u64,
         /// Each member replaces the entry with the same server id.
@@ -97,7 +96,6 @@ pub enum Change {
     },
     /// Sets the primary of a cluster whose primary was unclear at discovery.
     SetPrimary {
-        /// Whose.
         cluster: ClusterId,
         generation: u64,
         primary: ServerId,
@@ -106,7 +104,6 @@ pub enum Change {
     },
     /// Records a primary that was promoted outside Quorate and that all reachable servers agree on.
     FollowPrimary {
-        /// Whose.
         cluster: ClusterId,
         generation: u64,
         primary: ServerId,
@@ -114,30 +111,13 @@ pub enum Change {
         why: String,
     },
     /// Removes a member.
-    ForgetServer {
-        /// Whose.
-        cluster: ClusterId,
-        /// Who.
-        server: ServerId,
-    },
+    ForgetServer { cluster: ClusterId, server: ServerId },
     /// Removes a cluster and everything that belongs to it.
-    ForgetCluster {
-        /// Which.
-        cluster: ClusterId,
-    },
+    ForgetCluster { cluster: ClusterId },
     /// Sets or removes the alias of a cluster.
-    SetAlias {
-        /// Which.
-        cluster: ClusterId,
-        alias: Option<String>,
-    },
+    SetAlias { cluster: ClusterId, alias: Option<String> },
     /// Records the durability that the leader observed.
-    SetDurability {
-        /// Whose.
-        cluster: ClusterId,
-        /// What.
-        durability: Durability,
-    },
+    SetDurability { cluster: ClusterId, durability: Durability },
     /// Records a change of a node's verdict.
     ReportVerdict { verdict: Verdict },
     /// Starts a failover or switchover.
@@ -147,7 +127,6 @@ pub enum Change {
     CallWitness(Box<CallWitness>),
     /// Records that the canary replica's IO thread is running again.
     SettleWitness {
-        /// Whose.
         cluster: ClusterId,
         /// The id of the canary check.
         witness: u64,
@@ -156,64 +135,35 @@ pub enum Change {
     },
     /// Transfers a running recovery to a new leader.
     TakeOver {
-        /// Which.
         recovery: u64,
         /// Fresh verdicts, which are needed if no side effect is recorded yet.
         evidence: Vec<DatedVerdict>,
     },
     /// Records the choice of the candidate.
-    DecidePromotion {
-        /// Which.
-        recovery: u64,
-        decision: Box<Decision>,
-    },
+    DecidePromotion { recovery: u64, decision: Box<Decision> },
     /// Replaces the decision, because the candidate did not apply its relay log in time or its catch-up
     /// failed.
-    NextCandidate {
-        /// Which.
-        recovery: u64,
-        why: String,
-        decision: Box<Decision>,
-    },
+    NextCandidate { recovery: u64, why: String, decision: Box<Decision> },
     /// Aborts a recovery before its point of no return. From now on every leader only rolls it back.
     BeginUndo {
-        /// Which.
         recovery: u64,
-        /// Why, in a sentence.
         why: String,
         /// Whether a fence of the old primary may have taken effect, or still may.
         fence_unknown: bool,
     },
     /// Records the point of no return, after which the candidate may be made writable.
-    RecordIntent {
-        /// Which.
-        recovery: u64,
-    },
+    RecordIntent { recovery: u64 },
     /// Returns a recovery to before its point of no return. The candidate could not be made writable or
     /// failed the test write, and it was confirmed read-only with no writes on it.
-    TakeBack {
-        /// Which.
-        recovery: u64,
-        /// Why, in a sentence.
-        why: String,
-    },
+    TakeBack { recovery: u64, why: String },
     /// Records the candidate as the cluster's primary.
-    Publish {
-        /// Which.
-        recovery: u64,
-    },
+    Publish { recovery: u64 },
     /// Records a batch of step results for operators to read.
-    RecordSteps {
-        /// Which.
-        recovery: u64,
-        steps: Vec<StepRecord>,
-    },
+    RecordSteps { recovery: u64, steps: Vec<StepRecord> },
     /// Ends a recovery and releases the recovery lock.
     FinishRecovery {
-        /// Which.
         recovery: u64,
         ending: Ending,
-        /// Why, in a sentence.
         reason: String,
         /// The members that were not pointed at the new primary, each with the reason.
         left_behind: Vec<(ServerId, String)>,
@@ -228,7 +178,6 @@ pub enum Change {
     StartOperation(Box<StartOperation>),
     /// Records the progress of an operation.
     AdvanceOperation {
-        /// Which.
         operation: u64,
         /// The number of finished stages.
         stage: usize,
@@ -237,16 +186,13 @@ pub enum Change {
     },
     /// Aborts an operation and starts its rollback.
     UndoOperation {
-        /// Which.
         operation: u64,
-        /// Why, in a sentence.
         why: String,
         /// The results of the jobs that ended since the last command.
         steps: Vec<StepRecord>,
     },
     /// Ends an operation that has finished or was rolled back as far as possible.
     FinishOperation {
-        /// Which.
         operation: u64,
         /// The servers that could not be changed or rolled back, each with a description of its state.
         left: Vec<(ServerId, String)>,
@@ -255,50 +201,35 @@ pub enum Change {
     },
     /// Creates a rejoin task for a member that should be a read-only replica of the primary and is not.
     IssueOrder {
-        /// Whose.
         cluster: ClusterId,
         /// The primary epoch in which the problem was seen.
         epoch: u64,
-        /// Who.
         server: ServerId,
-        /// Why.
         cause: Cause,
         /// The text of the audit event.
         why: String,
     },
     /// Moves a rejoin task to another stage.
-    AdvanceOrder {
-        /// Which.
-        order: u64,
-        stage: OrderStage,
-    },
+    AdvanceOrder { order: u64, stage: OrderStage },
     /// Acknowledges recoveries and lifts their cooldowns.
-    Acknowledge {
-        /// Which.
-        scope: AckScope,
-        /// Why.
-        comment: String,
-    },
+    Acknowledge { scope: AckScope, comment: String },
     /// Enables or disables automatic recoveries.
     SetRecoveries {
         /// `None` for all clusters.
         cluster: Option<ClusterId>,
         enabled: bool,
-        /// Why.
         why: String,
     },
     /// Turns on observe mode, in which failovers are recorded but not run.
     ObserveRecoveries {
         /// `None` for all clusters.
         cluster: Option<ClusterId>,
-        /// Why.
         why: String,
     },
     /// Records a failure that was seen in observe mode.
     RecordObservation(Box<Observed>),
     /// Records how an observed failure ended.
     EndObservation {
-        /// Which.
         observation: u64,
         /// The new primary; `None` if the old primary came back.
         primary: Option<ServerId>,
@@ -307,25 +238,20 @@ pub enum Change {
     },
     /// Starts or ends a downtime, during which a failure of this server starts no automatic recovery.
     SetDowntime {
-        /// Who.
         server: ServerId,
         /// The duration in log time; `None` ends the downtime.
         for_ms: Option<u64>,
-        /// Why.
         why: String,
     },
     /// Starts or ends a maintenance window, during which the cluster has no automatic recoveries.
     SetMaintenance {
-        /// Whose.
         cluster: ClusterId,
         /// The duration in log time; `None` ends the window.
         for_ms: Option<u64>,
-        /// Why.
         why: String,
     },
     /// Sets how strongly a server is preferred as a candidate.
     SetPromotionRule {
-        /// Who.
         server: ServerId,
         rule: PromotionRule,
         /// The duration in log time; `None` if the rule does not expire.
@@ -346,12 +272,7 @@ pub enum Change {
         policy: Box<Policy>,
     },
     /// Confirms a member whose identity changed, or releases a member from quarantine.
-    ConfirmMember {
-        /// Whose.
-        cluster: ClusterId,
-        /// Who.
-        server: ServerId,
-    },
+    ConfirmMember { cluster: ClusterId, server: ServerId },
     /// Records the servers' results for the policy's `datacenter_query`.
     RecordSites {
         /// The results that changed.
@@ -359,7 +280,6 @@ pub enum Change {
     },
     /// Records an event and changes nothing else.
     Note {
-        /// What kind.
         kind: EventKind,
         /// `None` for an event about the whole group.
         cluster: Option<ClusterId>,

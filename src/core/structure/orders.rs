@@ -76,7 +76,6 @@ pub fn quarantine_text(errant: &str, why: &str) -> String {
 pub struct StandingOrder {
     /// The index of the log entry that created the task.
     pub id: u64,
-    /// Whose.
     pub cluster: ClusterId,
     pub target: Target,
     /// The primary epoch in which the server was replaced or the task was created.

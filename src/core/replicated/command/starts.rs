@@ -25,9 +25,7 @@ const REBUILD_LEVEL: u32 = 6;
 /// The command that starts a failover or switchover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StartRecovery {
-    /// What kind.
     pub kind: Kind,
-    /// Whose.
     pub cluster: ClusterId,
     /// The class of the agreed problem.
     pub class: Class,
