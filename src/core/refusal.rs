@@ -47,7 +47,7 @@ pub enum Refusal {
     },
     /// The cluster is in the cooldown after a failover.
     #[error(
-        "a block stands since recovery {recovery}, for another {left_s} s of log time; acknowledge it with `quorate ack {recovery} --comment ...`"
+        "the cluster is in a cooldown after recovery {recovery} (expires in {}); lift it with `quorate ack {recovery} --comment ...`", format_seconds(*.left_s)
     )]
     ClusterBlocked {
         /// The recovery that started the cooldown.
@@ -79,10 +79,10 @@ pub enum Refusal {
         why: String,
     },
     /// The primary is in downtime.
-    #[error("the primary is in downtime, owner {by}: {why}; {left_s} s left")]
+    #[error("the primary is in downtime (set by {by}, expires in {}): {why}", format_seconds(*.left_s))]
     Downtime { server: ServerId, by: String, why: String, left_s: u64 },
     /// The cluster is in maintenance.
-    #[error("the cluster is in maintenance, owner {by}: {why}; {left_s} s left")]
+    #[error("the cluster is in maintenance (set by {by}, expires in {}): {why}", format_seconds(*.left_s))]
     Maintenance { by: String, why: String, left_s: u64 },
     /// The request was planned on a state that has since changed.
     #[error("the {what} changed from {then} to {now} in the meantime; try again")]
@@ -202,6 +202,20 @@ pub enum Refusal {
     FeatureLevel { needs: u32, has: u32 },
 }
 
+/// Formats a duration in its two largest units, such as `45s`, `29m 59s` or `2h`.
+pub(crate) fn format_seconds(seconds: u64) -> String {
+    let (major, major_unit, minor, minor_unit) = match seconds {
+        0..60 => return format!("{seconds}s"),
+        60..3_600 => (seconds / 60, 'm', seconds % 60, 's'),
+        3_600..86_400 => (seconds / 3_600, 'h', seconds % 3_600 / 60, 'm'),
+        _ => (seconds / 86_400, 'd', seconds % 86_400 / 3_600, 'h'),
+    };
+    match minor {
+        0 => format!("{major}{major_unit}"),
+        _ => format!("{major}{major_unit} {minor}{minor_unit}"),
+    }
+}
+
 fn missing_text(nodes: &[(u64, String)]) -> String {
     let each: Vec<String> = nodes.iter().map(|(node, why)| format!("node {node}: {why}")).collect();
     if each.is_empty() { String::new() } else { format!(" ({})", each.join("; ")) }
@@ -250,5 +264,18 @@ impl Refusal {
             Self::Invalid(_) => "INVALID_ARGUMENT",
             Self::FeatureLevel { .. } => "FEATURE_LEVEL",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn countdowns_use_their_two_largest_units() {
+        let formatted = [0, 59, 60, 1_799, 7_500, 86_400, 90_000].map(format_seconds);
+        assert_eq!(formatted, ["0s", "59s", "1m", "29m 59s", "2h 5m", "1d", "1d 1h"]);
+        let cooldown = Refusal::ClusterBlocked { recovery: 7, left_s: 1_799 };
+        assert!(cooldown.to_string().contains("expires in 29m 59s"), "{cooldown}");
     }
 }

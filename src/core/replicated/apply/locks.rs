@@ -3,7 +3,7 @@
 use super::{Context, Done, members::unknown};
 use crate::{
     core::{
-        refusal::Refusal,
+        refusal::{Refusal, format_seconds},
         replicated::{
             audit::EventKind,
             operation::{Deed, Operation},
@@ -29,7 +29,7 @@ impl State {
         let (id, address) = (cluster.id.clone(), cluster.members[server].address.to_string());
         let lock = ServerLock { id: context.index, pause: self.pause(context, for_ms, why)? };
         self.locks.insert(server.clone(), lock);
-        let text = format!("{address} is locked against moves for {} s: {why}", for_ms / 1_000);
+        let text = format!("{address} is locked against moves for {}: {why}", format_seconds(for_ms / 1_000));
         self.audit(context, EventKind::Maintenance, Some(&id), Some(address), None, text);
         Ok(Done::default())
     }
@@ -53,8 +53,8 @@ impl State {
     /// Returns the refusal that a server's lock causes, if the server is locked.
     pub fn lock_refusal(&self, cluster: &Cluster, server: &ServerId) -> Option<Refusal> {
         let (ServerLock { id, pause }, member) = (self.locks.get(server)?, cluster.members.get(server)?);
-        let left_s = pause.until_ms.saturating_sub(self.log_time_ms) / 1_000;
-        let by = format!("maintenance lock {id} of {} ({}; expires in {left_s} s)", pause.by, pause.why);
+        let left = format_seconds(pause.until_ms.saturating_sub(self.log_time_ms) / 1_000);
+        let by = format!("maintenance lock {id} of {} ({}; expires in {left})", pause.by, pause.why);
         Some(Refusal::Held { server: member.address.to_string(), by })
     }
 

@@ -4,7 +4,7 @@
 use super::{Context, Done, members::unknown};
 use crate::{
     core::{
-        refusal::Refusal,
+        refusal::{Refusal, format_seconds},
         replicated::{
             audit::EventKind,
             command::AckScope,
@@ -127,7 +127,7 @@ impl State {
             Some(for_ms) => {
                 let pause = self.pause(context, for_ms, why)?;
                 self.downtimes.insert(server.clone(), pause);
-                format!("{address} is in downtime for {} s: {why}", for_ms / 1_000)
+                format!("{address} is in downtime for {}: {why}", format_seconds(for_ms / 1_000))
             }
             None => {
                 self.downtimes.remove(server);
@@ -152,7 +152,7 @@ impl State {
             Some(for_ms) => {
                 let pause = self.pause(context, for_ms, why)?;
                 self.maintenance.insert(id.clone(), pause);
-                format!("the cluster is in maintenance for {} s: {why}", for_ms / 1_000)
+                format!("the cluster is in maintenance for {}: {why}", format_seconds(for_ms / 1_000))
             }
             None => {
                 self.maintenance.remove(id);

@@ -6,7 +6,7 @@ use crate::{
     core::{
         agreement::{self, DatedVerdict},
         analysis::{Class, Code, Finding, Verdict},
-        refusal::Refusal,
+        refusal::{Refusal, format_seconds},
         replicated::{
             audit::EventKind,
             command::StartRecovery,
@@ -526,9 +526,9 @@ impl State {
         };
         self.blocks.insert(ended.id, block);
         let text = format!(
-            "further automatic recoveries of class {} are blocked for {} s or until acknowledged",
-            ended.class,
-            for_ms / 1_000
+            "cooldown started: further failovers are blocked for {}, or until recovery {} is acknowledged",
+            format_seconds(for_ms / 1_000),
+            ended.id
         );
         self.audit(context, EventKind::Blocked, Some(&ended.cluster), None, Some(ended.id), text);
     }
