@@ -34,6 +34,7 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 use members::Adoption;
+use operators::RecoveryMode;
 
 /// The log entry that is being applied.
 pub(super) struct Context<'a> {
@@ -142,7 +143,8 @@ impl State {
             Change::AdvanceOrder { order, stage } => self.advance_order(context, *order, stage),
             Change::Acknowledge { scope, comment } => self.acknowledge(context, scope, comment),
             Change::SetRecoveries { cluster, enabled, why } => {
-                self.set_recoveries(context, cluster.as_ref(), *enabled, why)
+                let mode = if *enabled { RecoveryMode::Enabled } else { RecoveryMode::Disabled };
+                self.set_recoveries(context, cluster.as_ref(), mode, why)
             }
             Change::ObserveRecoveries { cluster, why } => {
                 self.observe_recoveries(context, cluster.as_ref(), why)

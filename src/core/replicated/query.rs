@@ -201,7 +201,10 @@ impl State {
         let disabled = |switch: &Switch, scope: &str| Refusal::RecoveriesDisabled {
             scope: scope.into(),
             by: switch.by.clone(),
-            why: switch.why.clone(),
+            why: match switch.observe {
+                true => format!("in observe mode, failovers are only recorded ({})", switch.why),
+                false => switch.why.clone(),
+            },
         };
         if !self.recoveries_switch.enabled {
             return Some(disabled(&self.recoveries_switch, "globally"));

@@ -1,6 +1,6 @@
 //! Observe mode, in which failures are recorded but not repaired.
 
-use super::{Context, Done, members::unknown};
+use super::{Context, Done, members::unknown, operators::RecoveryMode};
 use crate::{
     core::{
         refusal::Refusal,
@@ -32,11 +32,7 @@ impl State {
         id: Option<&ClusterId>,
         why: &str,
     ) -> Result<Done, Refusal> {
-        let done = self.set_recoveries(context, id, false, why)?;
-        match id {
-            Some(id) => self.cluster_mut(id)?.recoveries.observe = true,
-            None => self.recoveries_switch.observe = true,
-        }
+        let done = self.set_recoveries(context, id, RecoveryMode::Observe, why)?;
         let text = "failovers are recorded but not run; list them with `quorate observations`".to_owned();
         self.audit(context, EventKind::Switched, id, None, None, text);
         Ok(done)
@@ -132,6 +128,10 @@ mod tests {
         assert!(
             state.is_observed(&state.clusters[&id]) && state.automatic_pause(&state.clusters[&id]).is_some()
         );
+        let refusal = state.automatic_pause(&state.clusters[&id]).unwrap().to_string();
+        for text in [&refusal, &state.audit[0].text] {
+            assert!(text.contains("observe mode") && !text.contains("disabled"), "{text}");
+        }
         // Another tool may be promoting this server, so it must not be made read-only.
         let (server, why) = (samples::id(2), "takes writes".to_owned());
         let order = Change::IssueOrder { cluster: id.clone(), epoch, server, cause: Cause::Writable, why };

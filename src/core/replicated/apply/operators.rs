@@ -19,6 +19,15 @@ use crate::{
     },
 };
 
+/// The setting of a recovery switch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RecoveryMode {
+    Enabled,
+    Disabled,
+    /// Failovers are recorded but not run.
+    Observe,
+}
+
 impl State {
     pub(super) fn acknowledge(
         &mut self,
@@ -84,9 +93,10 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         id: Option<&ClusterId>,
-        enabled: bool,
+        mode: RecoveryMode,
         why: &str,
     ) -> Result<Done, Refusal> {
+        let (enabled, observe) = (mode == RecoveryMode::Enabled, mode == RecoveryMode::Observe);
         if !enabled && why.trim().is_empty() {
             return Err(Refusal::Invalid("a reason is required to turn automatic recoveries off".into()));
         }
@@ -95,21 +105,25 @@ impl State {
             by: context.command.by.clone(),
             why: why.to_owned(),
             at_ms: self.log_time_ms,
-            observe: false,
+            observe,
         };
         let scope = match id {
             Some(id) => {
                 self.cluster_mut(id)?.recoveries = switch;
-                format!("for cluster {id}")
+                format!("cluster {id}")
             }
             None => {
                 self.recoveries_switch = switch;
-                "for all clusters".to_owned()
+                "all clusters".to_owned()
             }
         };
-        let what = if enabled { "enabled" } else { "disabled" };
-        let because = if why.trim().is_empty() { String::new() } else { format!(": {why}") };
-        let text = format!("automatic recoveries {scope} {what}{because}");
+        let change = match mode {
+            RecoveryMode::Enabled => "enabled",
+            RecoveryMode::Disabled => "disabled",
+            RecoveryMode::Observe => "set to observe mode",
+        };
+        let reason = if why.trim().is_empty() { String::new() } else { format!(": {why}") };
+        let text = format!("automatic recoveries {change} for {scope}{reason}");
         self.audit(context, EventKind::Switched, id, None, None, text);
         Ok(Done::default())
     }
