@@ -27,7 +27,7 @@ use crate::{
         agreement::DatedVerdict,
         analysis::{Class, Code},
         refusal::Considered,
-        structure::Target,
+        structure::{Target, orders::count_transactions},
     },
     model::{
         gtid::GtidSet,
@@ -290,6 +290,24 @@ impl Recovery {
         self.running() && self.undo.as_ref().is_some_and(|undo| undo.fence_unknown)
     }
 
+    /// Returns a short statement of whether the promotion loses data, or `None` before a candidate is chosen.
+    pub fn loss_summary(&self) -> Option<String> {
+        let lost = &self.decision.as_ref()?.lost;
+        let is_protected = self.semi_sync.is_some() && !self.waived.contains(&Waiver::Loss);
+        Some(match (lost.is_empty(), is_protected) {
+            (true, _) if self.kind == Kind::Switchover => "no data was lost".to_owned(),
+            (true, true) => "no acknowledged writes were lost".to_owned(),
+            (true, false) => {
+                "no data loss is known, but writes that reached no replica would be missing".to_owned()
+            }
+            (false, true) => format!(
+                "no acknowledged writes were lost, only {} that no client saw commit ({lost})",
+                count_transactions(lost)
+            ),
+            (false, false) => format!("data was lost: {} ({lost})", count_transactions(lost)),
+        })
+    }
+
     /// Returns `running`, `succeeded`, `failed` or `cancelled`.
     pub fn state_name(&self) -> &'static str {
         match self.ending {
@@ -297,6 +315,49 @@ impl Recovery {
             Some(Ending::Succeeded) => "succeeded",
             Some(Ending::Failed) => "failed",
             Some(Ending::Cancelled) => "cancelled",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{core::samples, model::server::Flavor};
+
+    #[test]
+    fn the_loss_summary_claims_no_more_than_is_known() {
+        let three = format!("{}:5-7", samples::id(1));
+        for (kind, is_semi_sync, waived, lost, expected) in [
+            (Kind::Switchover, false, vec![], "", "no data was lost"),
+            (Kind::Failover, true, vec![], "", "no acknowledged writes were lost"),
+            (Kind::Failover, true, vec![], &three, "no acknowledged writes were lost, only 3 transactions"),
+            (Kind::Failover, false, vec![], "", "no data loss is known"),
+            (Kind::Failover, false, vec![], &three, "data was lost: 3 transactions"),
+            (Kind::Forced, true, vec![Waiver::Loss], "", "no data loss is known"),
+            (Kind::Forced, true, vec![Waiver::Loss], &three, "data was lost: 3 transactions"),
+        ] {
+            let decision = Decision {
+                candidate: samples::member(Flavor::MySql, 2).target(),
+                channel: String::new(),
+                must_hold: samples::set(""),
+                lost: samples::set(lost),
+                semi_sync_acks: None,
+                unprotected: None,
+                ackers: vec![],
+                siblings: vec![],
+                considered: vec![],
+                special: SpecialCases::default(),
+            };
+            let semi_sync = is_semi_sync.then(|| (1, vec![samples::id(2)]));
+            let recovery = Recovery {
+                kind,
+                semi_sync,
+                waived,
+                decision: Some(decision),
+                ..samples::recovery(Flavor::MySql)
+            };
+            let summary = recovery.loss_summary().unwrap();
+            assert!(summary.starts_with(expected), "{summary}");
         }
     }
 }

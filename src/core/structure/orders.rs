@@ -9,7 +9,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{core::structure::Target, model::server::ClusterId};
+use crate::{
+    core::structure::Target,
+    model::{
+        gtid::GtidSet,
+        server::{ClusterId, Flavor},
+    },
+};
 
 /// The reason why a server has a rejoin task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,9 +70,21 @@ pub enum OrderStage {
 
 /// Returns why a server is quarantined, as a phrase that follows the server's name.
 pub fn quarantine_text(errant: &str, why: &str) -> String {
-    match errant.is_empty() {
-        true => why.to_owned(),
-        false => format!("holds {errant}, which the cluster lacks ({why})"),
+    if errant.is_empty() {
+        return why.to_owned();
+    }
+    // Only a MySQL set can be counted, so the text of a MariaDB set need not be parsed.
+    let count = GtidSet::parse(Flavor::MySql, errant)
+        .map_or_else(|_| "transactions".to_owned(), |set| count_transactions(&set));
+    format!("has {count} that the primary lacks ({errant}); {why}")
+}
+
+/// Returns a phrase such as `8 transactions`. MariaDB's GTIDs are positions, not ranges, so they give no number.
+pub(crate) fn count_transactions(set: &GtidSet) -> String {
+    match (set.flavor(), GtidSet::empty(set.flavor()).lacks(set)) {
+        (Flavor::MariaDb, _) => "transactions".to_owned(),
+        (Flavor::MySql, 1) => "1 transaction".to_owned(),
+        (Flavor::MySql, count) => format!("{count} transactions"),
     }
 }
 

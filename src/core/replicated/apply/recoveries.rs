@@ -56,8 +56,14 @@ impl State {
             witness.answered = true;
         }
         if changed {
-            let why = verdict.failure().map(|(_, _, e)| format!(": {}", e.text)).unwrap_or_default();
-            let text = format!("node {} says {}{why}", verdict.node, verdict.label());
+            let node = verdict.node;
+            let text = match &verdict.finding {
+                Finding::Healthy => format!("node {node} reports the primary as healthy"),
+                Finding::Blind { why } => format!("node {node} cannot assess the primary: {why}"),
+                Finding::Failure { code, evidence, .. } => {
+                    format!("node {node} reports {code}: {}", evidence.text)
+                }
+            };
             self.audit(context, EventKind::Verdict, Some(&verdict.cluster), None, None, text);
         }
     }
@@ -118,15 +124,11 @@ impl State {
             passed_over: Vec::new(),
             voters: self.voters.keys().copied().collect(),
         };
-        let what = match start.kind {
-            Kind::Failover => "failover",
-            Kind::Forced => "forced failover",
-            Kind::Switchover => "switchover",
-        };
+        let kind = kind_name(start.kind);
         let text = format!(
-            "{what} {id} of primary {} started{}",
+            "{kind} {id} of primary {} started{}",
             recovery.old_primary.address,
-            code.map(|c| format!(", {c}, {} verdicts", start.evidence.len())).unwrap_or_default()
+            code.map(|c| format!(": {c}, based on {} verdicts", start.evidence.len())).unwrap_or_default()
         );
         let server = recovery.old_primary.address.to_string();
         if let Some(holder) = recovery.supersedes {
@@ -355,6 +357,7 @@ impl State {
         let (cluster_id, old, kind) = (recovery.cluster.clone(), recovery.old_primary.clone(), recovery.kind);
         let (epoch, semi_sync) = (recovery.epoch, recovery.semi_sync.is_some());
         let durability = durability_of(recovery, &decision);
+        let loss = recovery.loss_summary().unwrap_or_default();
         let new = decision.candidate.clone();
         self.compare_anew(&cluster_id);
         let cluster = self.cluster_mut(&cluster_id)?;
@@ -388,7 +391,7 @@ impl State {
             self.orders.insert(context.index, order);
         }
         let address = new.address.to_string();
-        let text = format!("{address} is the primary and accepts writes");
+        let text = format!("{address} is the primary and accepts writes; {loss}");
         self.audit(context, EventKind::Published, Some(&cluster_id), Some(address), Some(id), text);
         self.end_downtime(context, &cluster_id, &new);
         if let Some(durability) = durability {
@@ -438,7 +441,9 @@ impl State {
             self.settle_attempts(&ended);
         }
         if ending != Ending::Cancelled || !planted(Mistake::EndNotAudited) {
-            let text = format!("{} {id} {}: {reason}", kind_name(ended.kind), ended.state_name());
+            let loss = ended.loss_summary().filter(|_| ending == Ending::Succeeded);
+            let loss = loss.map(|loss| format!("{loss}; ")).unwrap_or_default();
+            let text = format!("{} {id} {}: {loss}{reason}", kind_name(ended.kind), ended.state_name());
             self.audit(context, EventKind::RecoveryEnded, Some(&ended.cluster), None, Some(id), text);
         }
         if ending == Ending::Succeeded && ended.kind == Kind::Failover {
