@@ -23,6 +23,9 @@ use crate::{
     },
 };
 
+/// The maximum number of addresses that are suggested for an ambiguous host name.
+const SUGGESTIONS_MAX: usize = 10;
+
 impl State {
     /// Returns the policy in force for a cluster: the group's, with the cluster's overrides applied.
     pub fn policy_of(&self, cluster: &ClusterId) -> &Policy {
@@ -95,27 +98,66 @@ impl State {
         recovery.left_behind.iter().any(|(listed, _)| listed == server).then_some(recovery.id)
     }
 
-    /// Finds a cluster by id, by alias or by the address of a member. The refusal suggests similar names.
+    /// Finds a cluster by id, by alias, or by the address or host name of a member. The refusal suggests similar names.
     pub fn find_cluster(&self, name: &str) -> Result<&Cluster, Refusal> {
-        let by_name = self.clusters.values().find(|c| c.id.0 == name || c.alias.as_deref() == Some(name));
-        let by_member = || name.parse().ok().and_then(|address| self.member_called(&address)).map(|(c, _)| c);
-        by_name.or_else(by_member).ok_or_else(|| {
-            let ids = self.clusters.values().flat_map(|c| [Some(c.id.0.clone()), c.alias.clone()]).flatten();
-            let names = ids.chain(self.addresses());
-            Refusal::Unknown { what: "cluster".into(), name: name.into(), near: near(name, names) }
-        })
+        let by_address =
+            || name.parse().ok().and_then(|address| self.member_called(&address)).map(|(c, _)| c);
+        if let Some(cluster) = self.cluster_named(name).or_else(by_address) {
+            return Ok(cluster);
+        }
+        let on_host = self.members_on_host(name);
+        match on_host.first() {
+            Some(&(first, _)) if on_host.iter().all(|(cluster, _)| cluster.id == first.id) => Ok(first),
+            Some(_) => Err(ambiguous_host("cluster", name, &on_host)),
+            None => {
+                let ids =
+                    self.clusters.values().flat_map(|c| [Some(c.id.0.clone()), c.alias.clone()]).flatten();
+                let names = ids.chain(self.addresses());
+                Err(Refusal::Unknown { what: "cluster".into(), name: name.into(), near: near(name, names) })
+            }
+        }
     }
 
-    /// Finds a member by server id or by address. The refusal suggests similar names.
+    /// Finds a member by server id, by address, or by a host name that only one member has. The refusal suggests similar names.
     pub fn find_server(&self, name: &str) -> Result<(&Cluster, &Member), Refusal> {
         let id = ServerId(name.to_owned());
-        let by_id = || self.clusters.values().find_map(|c| c.members.get(&id).map(|m| (c, m)));
+        let by_id = self.clusters.values().find_map(|c| c.members.get(&id).map(|m| (c, m)));
         let by_address = || name.parse().ok().and_then(|address| self.member_called(&address));
-        by_id().or_else(by_address).ok_or_else(|| Refusal::Unknown {
-            what: "server".into(),
-            name: name.into(),
-            near: near(name, self.addresses()),
-        })
+        if let Some(found) = by_id.or_else(by_address) {
+            return Ok(found);
+        }
+        // Some commands take a server or a cluster. A host must not hide the cluster of the same name from them.
+        let on_host =
+            if self.cluster_named(name).is_some() { Vec::new() } else { self.members_on_host(name) };
+        match on_host[..] {
+            [found] => Ok(found),
+            [] => Err(Refusal::Unknown {
+                what: "server".into(),
+                name: name.into(),
+                near: near(name, self.addresses()),
+            }),
+            _ => Err(ambiguous_host("server", name, &on_host)),
+        }
+    }
+
+    fn cluster_named(&self, name: &str) -> Option<&Cluster> {
+        self.clusters.values().find(|c| c.id.0 == name || c.alias.as_deref() == Some(name))
+    }
+
+    /// Returns the members on a host that is given without a port. If there is no exact match, the name may be abbreviated.
+    fn members_on_host(&self, name: &str) -> Vec<(&Cluster, &Member)> {
+        let matching = |is_match: fn(&Address, &Address) -> bool| -> Vec<_> {
+            let members =
+                self.clusters.values().flat_map(|c| c.members.values().map(move |member| (c, member)));
+            members
+                .filter(|(_, member)| {
+                    Address::parse_with_port(name, member.address.port)
+                        .is_ok_and(|given| is_match(&given, &member.address))
+                })
+                .collect()
+        };
+        let exact = matching(Address::eq);
+        if exact.is_empty() { matching(Address::is_short_for) } else { exact }
     }
 
     fn addresses(&self) -> impl Iterator<Item = String> {
@@ -334,6 +376,12 @@ impl State {
     }
 }
 
+/// Returns the refusal for a host name that matches several members. It suggests their addresses.
+fn ambiguous_host(what: &str, name: &str, matches: &[(&Cluster, &Member)]) -> Refusal {
+    let near = matches.iter().take(SUGGESTIONS_MAX).map(|(_, member)| member.address.to_string()).collect();
+    Refusal::Unknown { what: what.into(), name: name.into(), near }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -373,5 +421,24 @@ mod tests {
         for unknown in ["db1:3306", "db2:3307", "db:3306", "db2.dc1.example.com.:3306"] {
             assert_eq!(found(unknown), None, "{unknown}");
         }
+    }
+
+    #[test]
+    fn a_host_without_a_port_is_accepted_if_it_is_unambiguous() {
+        let mut cluster = samples::cluster(Flavor::MySql, 5);
+        let addresses =
+            ["db1.example.com:3307", "10.0.0.1:3306", "10.0.0.1:3307", "[::1]:3306", "orders:3306"];
+        for (member, address) in cluster.members.values_mut().zip(addresses) {
+            member.address = address.parse().unwrap();
+        }
+        cluster.alias = Some("orders".into());
+        let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+        let find = |name: &str| state.find_server(name).map(|(_, member)| member.address.to_string());
+        for (name, index) in [("db1.example.com", 0), ("DB1", 0), ("[::1]", 3), ("orders:3306", 4)] {
+            assert_eq!(find(name).as_deref(), Ok(addresses[index]), "{name}");
+        }
+        assert!(matches!(find("10.0.0.1"), Err(Refusal::Unknown { near, .. }) if near == addresses[1..3]));
+        assert!(state.find_cluster("10.0.0.1").is_ok(), "both servers are in one cluster");
+        assert!(find("orders").is_err(), "the alias of a cluster takes precedence");
     }
 }
