@@ -176,14 +176,20 @@ impl Done<'_> {
         if !is_observing {
             return;
         }
-        self.policy(state, config).await;
+        // The policy may ban servers from promotion, so no cluster is added without all of it.
+        if !self.policy(state, config).await {
+            let reason =
+                "skipped, because the policy is incomplete; fix the failure above and run the import again";
+            return self.tell("clusters and server settings".into(), Err(CliError::local(reason)));
+        }
         for (name, cluster) in &state.clusters {
             self.cluster(name, cluster, config).await;
         }
         self.servers(state).await;
     }
 
-    async fn policy(&mut self, state: &State, config: &Config) {
+    /// Sets the policy keys, and returns whether all of them were set.
+    async fn policy(&mut self, state: &State, config: &Config) -> bool {
         let mut settings: Vec<(String, Value)> =
             config.policy.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
         if !state.datacenters.is_empty() {
@@ -192,15 +198,31 @@ impl Done<'_> {
         if !state.regions.is_empty() {
             settings.push(("regions".to_owned(), json!(state.regions)));
         }
+        let failed_before = self.failed;
+        let current = match ask!(self.session, policy, get_policy, pb::GetPolicyRequest { stale: false }) {
+            Ok(document) => document.settings,
+            Err(error) => {
+                self.tell("reading the current policy".into(), Err(error));
+                return false;
+            }
+        };
         for (key, value) in settings {
+            let is_replaced = |old: &&pb::Setting| {
+                let is_same = serde_json::from_str::<Value>(&old.value).is_ok_and(|old| old == value);
+                old.key == key && old.value != old.default_value && !is_same
+            };
+            let what = match current.iter().find(is_replaced) {
+                Some(old) => format!("policy {key}, replacing {}", old.value),
+                None => format!("policy {key}"),
+            };
             let value = value.to_string();
-            let what = format!("policy {key}");
             let setting = pb::Setting { key, value, default_value: String::new() };
             let by = self.session.by.clone();
             let request = pb::SetPolicyRequest { settings: vec![setting], by, ..Default::default() };
             let set = ask!(self.session, policy, set_policy, request).map(drop);
             self.tell(what, set);
         }
+        self.failed == failed_before
     }
 
     /// Discovers a cluster through the first of its servers that responds.
