@@ -2,14 +2,14 @@
 
 use std::{net::SocketAddr, os::unix::process::CommandExt as _, process::Command};
 
-use crate::{Ran, fake::Fake, world::Log};
+use crate::{Output, fake::Fake, world::Log};
 
-async fn run_as(name: &str, node: SocketAddr, line: &str) -> Ran {
+async fn run_as(name: &str, node: SocketAddr, line: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.arg0(name).env_clear().env("QUORATE_ENDPOINTS", node.to_string()).args(line.split(' '));
     let run = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    Ran { code: run.status.code().unwrap_or(-1), out: text(run.stdout), err: text(run.stderr) }
+    Output { code: run.status.code().unwrap_or(-1), out: text(run.stdout), err: text(run.stderr) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -26,12 +26,12 @@ async fn noop_changes_nothing() {
         "-c api --path forget-cluster/orders --noop",
         "-c reelect --noop",
     ] {
-        let ran = run_as("orchestrator", node, line).await;
+        let output = run_as("orchestrator", node, line).await;
         assert!(
-            ran.code == 0 && ran.out.starts_with("noop, nothing was changed"),
+            output.code == 0 && output.out.starts_with("noop, nothing was changed"),
             "{line}: {}{}",
-            ran.out,
-            ran.err
+            output.out,
+            output.err
         );
     }
     let refused = run_as("orchestrator", node, "-c relocate -i db2 -d db3 --noop").await;
@@ -58,8 +58,8 @@ async fn commands_print_what_the_old_binary_printed() {
         ("-c bulk-promotion-rules", "db4:3306 prefer\n"),
         ("-c which-master -i db1", ""),
     ] {
-        let ran = run_as("orchestrator", node, line).await;
-        assert_eq!((ran.code, ran.out.as_str()), (0, expected), "{line}: {}", ran.err);
+        let output = run_as("orchestrator", node, line).await;
+        assert_eq!((output.code, output.out.as_str()), (0, expected), "{line}: {}", output.err);
     }
     assert_eq!(run_as("orchestrator-client", node, "-c clusters-alias").await.out, "db1:3306,orders\n");
 }

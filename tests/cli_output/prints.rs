@@ -1,4 +1,4 @@
-//! Goldens.
+//! The output of successful subcommands, mostly compared with golden files.
 
 use std::time::Duration;
 
@@ -16,6 +16,9 @@ async fn a_healthy_cluster() {
     let node = Fake::leading(Log::with_orders()).serve().await;
     check_both(node, "clusters", &["clusters"]).await;
     check_both(node, "topology", &["topology"]).await;
+    check_both(node, "status", &["status"]).await;
+    check("status-cluster.txt", &run(node, &["status", "orders"]).await.out);
+    check("topology-table.txt", &run(node, &["topology", "--table"]).await.out);
     check_both(node, "problems", &["problems", "orders"]).await;
     check_both(node, "explain", &["explain", "orders"]).await;
     check_both(node, "plan", &["plan", "orders"]).await;
@@ -28,10 +31,10 @@ async fn a_healthy_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn colour_is_for_terminals_and_for_those_who_ask() {
+async fn a_pipe_gets_colour_only_on_request() {
     let node = Fake::leading(Log::with_orders()).serve().await;
     let plain = run(node, &["topology", "orders"]).await.out;
-    assert!(!plain.contains('\x1b'), "no terminal, no colour");
+    assert!(!plain.contains('\x1b'), "a pipe must not get colour by default");
     let coloured = run(node, &["topology", "orders", "--color", "always"]).await.out;
     check("topology-colour.txt", &coloured);
     let mut bare = String::new();
@@ -41,11 +44,11 @@ async fn colour_is_for_terminals_and_for_those_who_ask() {
         rest = after.split_once('m').unwrap().1;
     }
     bare.push_str(rest);
-    assert_eq!(bare, plain, "colour moves nothing");
+    assert_eq!(bare, plain, "colour must not change the layout");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn while_a_fence_may_still_land() {
+async fn a_fence_with_an_unknown_outcome_is_shown() {
     let node = Fake::leading(Log::given_up()).serve().await;
     check_both(node, "topology-fence-unknown", &["topology"]).await;
     check_both(node, "recoveries-fence-unknown", &["recoveries"]).await;
@@ -58,14 +61,15 @@ async fn after_a_failover() {
     let node = fake.serve().await;
     check_both(node, "clusters-blocked", &["clusters"]).await;
     check_both(node, "topology-blocked", &["topology", "db4:3306"]).await;
+    check("status-blocked.txt", &run(node, &["status", "orders"]).await.out);
     check_both(node, "recoveries", &["recoveries"]).await;
     check_both(node, "recovery", &["recovery", "15"]).await;
     check_both(node, "events", &["events"]).await;
     check_both(node, "settings", &["settings"]).await;
-    let ran = run(node, &["ack", "--cluster", "orders", "--comment", "disk replaced", "--json"]).await;
-    check("ack.json", &ran.out);
-    let ran = run(node, &["ack", "--all", "--comment", "again"]).await;
-    assert_eq!(ran.out, "nothing was left to acknowledge\n");
+    let output = run(node, &["ack", "--cluster", "orders", "--comment", "disk replaced", "--json"]).await;
+    check("ack.json", &output.out);
+    let output = run(node, &["ack", "--all", "--comment", "again"]).await;
+    assert_eq!(output.out, "there are no unacknowledged recoveries\n");
     check_both(node, "recovery-acknowledged", &["recovery", "15"]).await;
 }
 
@@ -78,11 +82,11 @@ async fn discovering() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_people_set() {
+async fn settings_are_changed_and_listed() {
     let fake = Fake::leading(Log::with_orders());
     let node = fake.serve().await;
-    let mut said = String::new();
-    for words in [
+    let mut transcript = String::new();
+    for args in [
         &["alias", "orders", "sales"][..],
         &["downtime", "db1:3306", "--for", "2h", "--why", "kernel"],
         &["maintenance", "sales", "--for", "30m", "--why", "move"],
@@ -101,15 +105,15 @@ async fn what_people_set() {
         &["forget", "sales"],
         &["clusters"],
     ] {
-        let ran = run(node, words).await;
-        assert_eq!((ran.code, ran.err.as_str()), (0, ""), "{words:?}");
-        said.push_str(&format!("$ quorate {}\n{}", words.join(" "), ran.out));
+        let output = run(node, args).await;
+        assert_eq!((output.code, output.err.as_str()), (0, ""), "{args:?}");
+        transcript.push_str(&format!("$ quorate {}\n{}", args.join(" "), output.out));
     }
-    check("settings-story.txt", &said);
+    check("settings-story.txt", &transcript);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switchover_is_waited_for_and_its_end_is_the_exit_code() {
+async fn switchover_waits_and_exits_1_unless_it_succeeds() {
     for (ending, code) in [(Ending::Cancelled, 1), (Ending::Failed, 1)] {
         let fake = Fake::leading(Log::with_orders());
         let node = fake.serve().await;
@@ -119,7 +123,7 @@ async fn a_switchover_is_waited_for_and_its_end_is_the_exit_code() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 let running = other.log().state.recoveries.keys().next().copied();
                 if let Some(recovery) = running {
-                    let reason = "a statement of app@10.0.0.5 ran for 9 s".into();
+                    let reason = "a statement of app@10.0.0.5 output for 9 s".into();
                     let left_behind = vec![(server(4), "not reached".into())];
                     other.apply(Change::FinishRecovery {
                         recovery,
@@ -133,19 +137,20 @@ async fn a_switchover_is_waited_for_and_its_end_is_the_exit_code() {
                 }
             }
         });
-        let ran = run(node, &["switchover", "orders"]).await;
-        assert_eq!(ran.code, code);
-        // Told where it has not ended by the time its start is answered: either may be first here.
-        let err = ran.err.replace("switchover 12 is running ...\n", "");
-        check(&format!("switchover-{ending:?}.txt").to_lowercase(), &format!("{}---\n{err}", ran.out));
+        let output = run(node, &["switchover", "orders"]).await;
+        assert_eq!(output.code, code);
+        // This line is printed only if the switchover is still running when the first response arrives, which is a race.
+        let err = output.err.replace("switchover 12 is running ...\n", "");
+        check(&format!("switchover-{ending:?}.txt").to_lowercase(), &format!("{}---\n{err}", output.out));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_follow_one_object_a_line() {
+async fn followed_events_are_one_json_object_per_line() {
     use std::io::{BufRead, BufReader};
     let fake = Fake::leading(Log::after_failover());
     let node = fake.serve().await;
+    let newest = fake.log().state.audit.back().unwrap().text.clone();
     let mut child = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(["--endpoint", &node.to_string(), "--json", "events", "--follow", "-n", "1"])
         .stdout(std::process::Stdio::piped())
@@ -162,7 +167,7 @@ async fn events_follow_one_object_a_line() {
         }
     });
     let first = lines_seen.recv().await.unwrap();
-    assert!(first.contains("are blocked for"), "{first}");
+    assert_eq!(first, newest);
     for n in 0..3 {
         let kind = quorate::core::replicated::EventKind::Alert;
         fake.apply(Change::Note { kind, cluster: None, server: None, text: format!("note {n}") });
@@ -175,26 +180,25 @@ async fn events_follow_one_object_a_line() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_is_a_whole_file_or_none() {
+async fn a_backup_is_complete_and_never_overwrites_a_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("backup");
     let node = Fake::leading(Log::with_orders()).serve().await;
     let path = file.to_str().unwrap();
-    let ran = run(node, &["nodes", "backup", path, "--json"]).await;
-    assert_eq!(ran.code, 0, "{}", ran.err);
+    let output = run(node, &["nodes", "backup", path, "--json"]).await;
+    assert_eq!(output.code, 0, "{}", output.err);
     assert_eq!(std::fs::read(&file).unwrap(), b"one two");
     let again = run(node, &["nodes", "backup", path]).await;
     assert_eq!(again.code, 2, "{}", again.err);
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "nothing half done is left");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "a partial file was left behind");
 }
 
-/// At night the nodes may be what is gone.
+/// The runbooks must be available during an outage of the nodes themselves.
 #[test]
-fn what_a_code_asks_for_is_told_without_a_node() {
-    let explain = |words: &[&str]| {
+fn a_code_is_explained_without_a_node() {
+    let explain = |args: &[&str]| {
         let mut quorate = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let run =
-            quorate.env("QUORATE_ENDPOINTS", "127.0.0.1:1").arg("explain").args(words).output().unwrap();
+        let run = quorate.env("QUORATE_ENDPOINTS", "127.0.0.1:1").arg("explain").args(args).output().unwrap();
         assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
         String::from_utf8(run.stdout).unwrap()
     };
@@ -204,22 +208,27 @@ fn what_a_code_asks_for_is_told_without_a_node() {
 }
 
 #[test]
-fn the_help_fits_a_tired_person() {
-    let help = |words: &[&str]| {
+fn the_help_is_grouped_and_shows_own_options_and_examples() {
+    let help = |args: &[&str]| {
         let run = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(words)
+            .args(args)
             .arg("--help")
+            .env_clear()
+            .env("COLUMNS", "80")
             .output()
             .unwrap();
         String::from_utf8(run.stdout).unwrap()
     };
     let main = help(&[]);
-    for said in ["Exit codes:", "First steps:", "quorate plan orders", "[env: QUORATE_ENDPOINTS"] {
-        assert!(main.contains(said), "{said}");
+    for expected in ["Exit codes:", "First steps:", "quorate plan orders", "QUORATE_ENDPOINTS"] {
+        assert!(main.contains(expected), "{expected}");
     }
-    for verb in ["switchover", "failover", "ack", "discover", "downtime"] {
-        assert!(help(&[verb]).contains("Example"), "{verb} has no example");
+    for command in ["switchover", "failover", "ack", "discover", "downtime"] {
+        assert!(help(&[command]).contains("Example"), "{command} has no example");
     }
+    check("help.txt", &main);
+    check("help-switchover.txt", &help(&["switchover"]));
+    check("help-nodes-add.txt", &help(&["nodes", "add"]));
     assert!(help(&["topology"]).contains("GTID:errant"));
     let bash = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(["completions", "bash"])

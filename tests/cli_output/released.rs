@@ -1,5 +1,6 @@
-//! What earlier releases left behind opens whole, and their words still print what they printed. `tests/released` has a folder
-//! for each: data directories of three nodes, a backup, and what the reading verbs printed when it was made.
+//! Checks that the data of earlier releases opens without loss, and that the subcommands still print the same JSON for it.
+//! `tests/released` has a folder for each release, with the data directories of three nodes, a backup, and the output of the
+//! read-only subcommands at the time.
 
 use std::{
     fs,
@@ -16,8 +17,8 @@ use serde_json::Value;
 
 use crate::{fake::Fake, run, world::Log};
 
-/// The verbs whose output was kept, and the file that has it.
-const READ: [(&str, &[&str]); 7] = [
+/// The subcommands whose output was saved: the name of the file, and the arguments.
+const SAVED_COMMANDS: [(&str, &[&str]); 7] = [
     ("clusters", &["clusters"]),
     ("recoveries", &["recoveries"]),
     ("settings", &["settings"]),
@@ -27,8 +28,8 @@ const READ: [(&str, &[&str]); 7] = [
     ("topology-billing", &["topology", "billing"]),
 ];
 
-/// What depends on the moment, on servers that answer, or on the fake node.
-const OF_THE_MOMENT: [&str; 16] = [
+/// Keys whose values depend on the time, on live servers or on the fake node, and are therefore not compared.
+const VOLATILE_KEYS: [&str; 16] = [
     "live",
     "lag_s",
     "age_ms",
@@ -54,55 +55,56 @@ fn releases() -> Vec<PathBuf> {
     all
 }
 
-/// Keys and values that were printed then and are not now.
-fn lost(then: &Value, now: &Value, at: &str, found: &mut Vec<String>) {
-    match (then, now) {
-        (Value::Object(then), Value::Object(now)) => {
-            let lasts = |key: &str| at.starts_with("policy") || !OF_THE_MOMENT.contains(&key);
-            for (key, then) in then.iter().filter(|(key, _)| lasts(key)) {
+/// Adds to `found` each key or value of the saved output that is missing or different in the current output.
+fn compare(saved: &Value, current: &Value, at: &str, found: &mut Vec<String>) {
+    match (saved, current) {
+        (Value::Object(saved), Value::Object(current)) => {
+            let is_stable = |key: &str| at.starts_with("policy") || !VOLATILE_KEYS.contains(&key);
+            for (key, saved) in saved.iter().filter(|(key, _)| is_stable(key)) {
                 let at = format!("{at}.{key}");
-                match now.get(key) {
-                    Some(now) => lost(then, now, &at, found),
+                match current.get(key) {
+                    Some(current) => compare(saved, current, &at, found),
                     None => found.push(format!("{at} is gone")),
                 }
             }
         }
-        (Value::Array(then), Value::Array(now)) if then.len() == now.len() => {
-            for (n, (then, now)) in then.iter().zip(now).enumerate() {
-                lost(then, now, &format!("{at}[{n}]"), found);
+        (Value::Array(saved), Value::Array(current)) if saved.len() == current.len() => {
+            for (n, (saved, current)) in saved.iter().zip(current).enumerate() {
+                compare(saved, current, &format!("{at}[{n}]"), found);
             }
         }
-        _ if then == now => {}
-        _ => found.push(format!("{at} was {then}, is {now}")),
+        _ if saved == current => {}
+        _ => found.push(format!("{at} was {saved}, is {current}")),
     }
 }
 
-/// What is missing of all that `release` printed, on a node with this state.
+/// Returns the differences between the saved output of `release` and the output of a node with this state.
 async fn missing(release: &Path, state: State, index: u64) -> Vec<String> {
     let log = Log { state, index };
     let node = Fake::new(1, Some(1), Arc::new(Mutex::new(log))).serve().await;
     let mut found = Vec::new();
-    for (name, words) in READ {
-        // The oldest know fewer verbs.
-        let Ok(then) = fs::read(release.join(format!("read/{name}.json"))) else { continue };
-        let ran = run(node, &[words, &["--json"]].concat()).await;
-        assert_eq!((ran.code, ran.err.as_str()), (0, ""), "{words:?}: {}", ran.out);
-        lost(
-            &serde_json::from_slice(&then).unwrap(),
-            &serde_json::from_str(&ran.out).unwrap(),
+    for (name, args) in SAVED_COMMANDS {
+        // The oldest releases had fewer subcommands.
+        let Ok(saved) = fs::read(release.join(format!("read/{name}.json"))) else { continue };
+        let output = run(node, &[args, &["--json"]].concat()).await;
+        assert_eq!((output.code, output.err.as_str()), (0, ""), "{args:?}: {}", output.out);
+        compare(
+            &serde_json::from_slice(&saved).unwrap(),
+            &serde_json::from_str(&output.out).unwrap(),
             name,
             &mut found,
         );
     }
-    let texts = |lines: &str| -> Vec<String> {
+    // The wording of an event may change between releases, so events are compared by position and kind.
+    let event_ids = |lines: &str| -> Vec<String> {
         let events = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-        events.map(|event| event["text"].to_string()).collect()
+        events.map(|event| format!("{}.{} {}", event["index"], event["part"], event["kind"])).collect()
     };
-    let then = texts(&fs::read_to_string(release.join("read/events.json")).unwrap());
-    let now = texts(&run(node, &["events", "-n", "1000", "--json"]).await.out);
-    assert!(!then.is_empty(), "{release:?} has no events");
+    let saved = event_ids(&fs::read_to_string(release.join("read/events.json")).unwrap());
+    let current = event_ids(&run(node, &["events", "-n", "1000", "--json"]).await.out);
+    assert!(!saved.is_empty(), "{release:?} has no events");
     found.extend(
-        then.into_iter().filter(|text| !now.contains(text)).map(|text| format!("event lost: {text}")),
+        saved.into_iter().filter(|text| !current.contains(text)).map(|text| format!("event lost: {text}")),
     );
     found
 }
@@ -114,7 +116,7 @@ fn options(id: u64, data: PathBuf) -> Options {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_directories_of_earlier_releases_open_whole() {
+async fn data_directories_of_earlier_releases_open_without_loss() {
     for release in releases() {
         let folder = tempfile::tempdir().unwrap();
         let archive = release.join("nodes.tar.gz");
@@ -131,7 +133,7 @@ async fn data_directories_of_earlier_releases_open_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backups_of_earlier_releases_are_restored_whole() {
+async fn backups_of_earlier_releases_are_restored_without_loss() {
     for release in releases() {
         let folder = tempfile::tempdir().unwrap();
         let backup = fs::read(release.join("state.backup")).unwrap();

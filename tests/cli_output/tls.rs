@@ -1,4 +1,4 @@
-//! TLS from the command line: what is wrong with a certificate is said in words.
+//! The client's TLS options, and its explanations of certificate errors.
 
 use crate::{
     fake::Fake,
@@ -11,36 +11,36 @@ use std::{fs, path::Path};
 fn write(folder: &Path, ca: &Authority, identity: Option<(String, String)>) -> Vec<String> {
     let path = |name: &str| folder.join(name).to_str().unwrap().to_owned();
     fs::write(path("cli-ca.pem"), ca.pem()).unwrap();
-    let mut words = vec!["--tls-ca".to_owned(), path("cli-ca.pem"), "--tls-name".into(), "localhost".into()];
+    let mut args = vec!["--tls-ca".to_owned(), path("cli-ca.pem"), "--tls-name".into(), "localhost".into()];
     if let Some((cert, key)) = identity {
         fs::write(path("cli.pem"), cert).unwrap();
         fs::write(path("cli.key"), key).unwrap();
-        words.extend(["--tls-cert".to_owned(), path("cli.pem"), "--tls-key".into(), path("cli.key")]);
+        args.extend(["--tls-cert".to_owned(), path("cli.pem"), "--tls-key".into(), path("cli.key")]);
     }
-    words
+    args
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_with_a_certificate_is_said() {
+async fn certificate_errors_are_explained() {
     let folder = tempfile::tempdir().unwrap();
     let (ours, theirs) = (authority(), authority());
     let server = leaf(&ours, false);
     let node = Fake::leading(Log::with_orders()).serve_with(Some(files(folder.path(), &ours, &server))).await;
     let good = || Some(leaf(&ours, false));
-    for (trusts, identity, code, says) in [
+    for (trusts, identity, code, expected) in [
         (&ours, good(), 0, ""),
-        (&theirs, good(), 3, "its certificate comes from another authority than --tls-ca"),
+        (&theirs, good(), 3, "the node's certificate was not signed by the CA in --tls-ca"),
         (&ours, None, 3, "certificate"),
-        // Whether the node's alert comes through before its end of the connection is a race.
+        // The message depends on whether the node's TLS alert arrives before it closes the connection.
         (&ours, Some(leaf(&theirs, false)), 3, "your certificate"),
         (&ours, Some(leaf(&ours, true)), 3, "your certificate"),
     ] {
-        let words = write(folder.path(), trusts, identity);
-        let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
-        words.push("clusters");
-        let ran = run_at(&[node.to_string()], &words).await;
-        assert_eq!(ran.code, code, "{}", ran.err);
-        assert!(ran.err.contains(says), "{}\nlacks\n{says}", ran.err);
+        let args = write(folder.path(), trusts, identity);
+        let mut args: Vec<&str> = args.iter().map(String::as_str).collect();
+        args.push("clusters");
+        let output = run_at(&[node.to_string()], &args).await;
+        assert_eq!(output.code, code, "{}", output.err);
+        assert!(output.err.contains(expected), "{}\nlacks\n{expected}", output.err);
     }
     let plain = run_at(&[node.to_string()], &["clusters"]).await;
     assert_eq!(plain.code, 3, "{}", plain.err);
