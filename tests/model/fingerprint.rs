@@ -174,7 +174,7 @@ pub fn check() {
         running: std::collections::BTreeMap<u32, u32>,
         inputs: u32,
         why: &'static str,
-        cancel: Option<&'static str>,
+        cancel_pending: Option<&'static str>,
         undone: Vec<&'static str>,
         last: u32,
     }
@@ -184,7 +184,7 @@ pub fn check() {
         running: [(id, value), (id + 1, 7)].into(),
         inputs: 3,
         why,
-        cancel,
+        cancel_pending: cancel,
         undone: undone.to_vec(),
         last,
     };

@@ -71,7 +71,7 @@ async fn apply_all(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<Ste
             facts = run.change_all(&[syntax.verb("START", "SQL_THREAD", name)]).await?;
             continue;
         }
-        let Some(wait_time) = wait_time(run) else {
+        let Some(wait_time) = slice(run) else {
             return Err(run.unknown(format!("still applying: {}", missing(&facts, channel, until))));
         };
         release_if_waiting(run, &facts).await?;
@@ -107,7 +107,7 @@ pub(super) async fn start_applier(
         if facts.executed.contains(received) {
             return Ok(facts);
         }
-        let Some(wait_time) = wait_time(run) else {
+        let Some(wait_time) = slice(run) else {
             return Err(run.unknown(format!("still applying: {}", missing(&facts, channel, received))));
         };
         release_if_waiting(run, &facts).await?;
