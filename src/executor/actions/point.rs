@@ -28,6 +28,9 @@ use crate::{
 const LOOK_AFTER: Duration = Duration::from_millis(5);
 const LOOK_AFTER_MAX: Duration = Duration::from_millis(100);
 
+/// The source cannot send binlog events from the requested position.
+const POSITION_NOT_IN_BINLOG: u32 = 1236;
+
 /// Points the channel `name` at `options.source` by GTID and starts both threads.
 pub(super) async fn point(
     run: &mut Run<'_>,
@@ -135,12 +138,13 @@ pub(super) async fn pair(run: &mut Run<'_>, name: &str, options: &SourceOptions)
     statements.extend([settings.change(&profile, name, false), syntax.verb("START", "", name)]);
     let mut facts = run.change_all(&statements).await?;
     loop {
-        let ended = wait_connected(run, name, facts, &mut settings).await;
+        let connected = poll_until_connected(run, name, facts, &mut settings).await;
         // The source refuses a position that it has not reached yet. The co-primary will catch up in a
         // moment.
-        let is_ahead = matches!(&ended, Err(StepEnd::Unknown { why }) if why.contains("(1236)"));
+        let is_ahead =
+            connected.as_ref().is_err_and(|failure| failure.receiver_error == Some(POSITION_NOT_IN_BINLOG));
         if !is_ahead || run.flavor() != Flavor::MariaDb || run.left() <= LOOK_AFTER_MAX {
-            return Ok(done(ended?));
+            return Ok(done(connected.map_err(|failure| failure.end)?));
         }
         tokio::time::sleep(LOOK_AFTER).await;
         facts = run.change_all(&[syntax.verb("START", "IO_THREAD", name)]).await?;
@@ -329,13 +333,36 @@ fn gtid_slave_pos(flavor: Flavor, options: &SourceOptions, facts: &ServerFacts) 
 async fn wait_connected(
     run: &mut Run<'_>,
     name: &str,
-    mut facts: ServerFacts,
+    facts: ServerFacts,
     settings: &mut Given,
 ) -> Result<ServerFacts, StepEnd> {
+    poll_until_connected(run, name, facts, settings).await.map_err(|failure| failure.end)
+}
+
+/// The reason why a receiver did not connect.
+struct ConnectFailure {
+    end: StepEnd,
+    /// The error with which the receiver stopped, if it did.
+    receiver_error: Option<u32>,
+}
+
+impl From<StepEnd> for ConnectFailure {
+    fn from(end: StepEnd) -> Self {
+        Self { end, receiver_error: None }
+    }
+}
+
+/// Implements [`wait_connected`], and keeps the receiver's error code for callers that need it.
+async fn poll_until_connected(
+    run: &mut Run<'_>,
+    name: &str,
+    mut facts: ServerFacts,
+    settings: &mut Given,
+) -> Result<ServerFacts, ConnectFailure> {
     let mut interval = LOOK_AFTER;
     loop {
         let Some(found) = channel(&facts, name) else {
-            return Err(run.unknown("the replication channel no longer exists".to_owned()));
+            return Err(run.unknown("the replication channel no longer exists".to_owned()).into());
         };
         let error = found.receiver_error.clone().filter(|_| found.receiver != Receiver::Running);
         if let Some((code, _)) = &error
@@ -352,20 +379,21 @@ async fn wait_connected(
             facts = run.change_all(&statements).await?;
             continue;
         }
+        let receiver_error = error.as_ref().map(|(code, _)| *code);
         let error = error.map(|(code, text)| format!("{text} ({code})"));
         match found.receiver {
             Receiver::Running => return Ok(facts),
             Receiver::Stopped if error.is_some() => {
-                return Err(run.unknown(format!(
+                let why = format!(
                     "the source was changed, but the IO thread stopped: {}",
                     error.unwrap_or_default()
-                )));
+                );
+                return Err(ConnectFailure { end: run.unknown(why), receiver_error });
             }
             _ if run.left() <= interval => {
                 let why = error.unwrap_or_else(|| "it is still connecting".to_owned());
-                return Err(
-                    run.unknown(format!("the source was changed, but the IO thread is not connected: {why}"))
-                );
+                let why = format!("the source was changed, but the IO thread is not connected: {why}");
+                return Err(run.unknown(why).into());
             }
             _ => tokio::time::sleep(interval).await,
         }
