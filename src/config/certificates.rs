@@ -214,7 +214,7 @@ mod tests {
         let root = authority("root");
         let root_pem = root.self_signed(&root_key).unwrap().pem();
         let root = Issuer::new(root, root_key);
-        let intermediate = authority("between");
+        let intermediate = authority("intermediate");
         let middle_pem = intermediate.signed_by(&middle_key, &root).unwrap().pem();
         let intermediate = Issuer::new(intermediate, middle_key);
         let mut leaf = CertificateParams::new(vec!["db1".to_owned()]).unwrap();

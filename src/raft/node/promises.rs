@@ -76,13 +76,13 @@ where
     let early = tokio::time::timeout(Duration::from_millis(100), &mut call).await;
     assert!(early.is_err(), "answered although nothing was synced: {early:?}");
     disk.hold(false);
-    let answer =
+    let response =
         tokio::time::timeout(DEADLINE, call).await.expect("in time").expect("joined").expect("answered");
 
     let trace = disk.trace.lock().expect("trace")[before..].to_vec();
     let reply = trace.iter().position(|what| what.ends_with("reply")).expect("a reply was noted");
     assert!(trace[..reply].contains(&"sync"), "reply before sync: {trace:?}");
-    rmp_serde::from_slice(&answer.into_inner().body).expect("decode")
+    rmp_serde::from_slice(&response.into_inner().body).expect("decode")
 }
 
 /// A killed process can leave entries and votes in the page cache that are not on disk. The next process

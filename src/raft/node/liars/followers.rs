@@ -59,28 +59,28 @@ impl raft_server::Raft for Liar {
 /// A leader that gets invalid responses from a learner stays the leader and reports the error in its status.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_append_responses_are_reported_and_the_leader_keeps_leading() {
-    type Answer = AppendEntriesResponse<Types>;
-    let encode = |response: &Answer| rmp_serde::to_vec_named(response).expect("encode");
+    type AppendResponse = AppendEntriesResponse<Types>;
+    let encode = |response: &AppendResponse| rmp_serde::to_vec_named(response).expect("encode");
     for (name, responses, expected) in [
         ("nonsense", vec![vec![0xc1; 9]], "sent an invalid response"),
         ("empty body", vec![Vec::new()], "sent an invalid response"),
         (
             "maximum term",
-            vec![encode(&Answer::HigherVote(Vote::new(u64::MAX, 2)))],
+            vec![encode(&AppendResponse::HigherVote(Vote::new(u64::MAX, 2)))],
             "term 18446744073709551615",
         ),
-        ("an older term", vec![encode(&Answer::HigherVote(Vote::new(0, 2)))], "does not supersede"),
+        ("an older term", vec![encode(&AppendResponse::HigherVote(Vote::new(0, 2)))], "does not supersede"),
         (
             "names the sender as elected",
-            vec![encode(&Answer::HigherVote(Vote::new_committed(9, 1)))],
+            vec![encode(&AppendResponse::HigherVote(Vote::new_committed(9, 1)))],
             "does not supersede",
         ),
         (
             "acknowledges unsent entries",
-            vec![encode(&Answer::PartialSuccess(Some(id(1, 1 << 40))))],
+            vec![encode(&AppendResponse::PartialSuccess(Some(id(1, 1 << 40))))],
             "which was not sent",
         ),
-        ("always conflicts", vec![encode(&Answer::Conflict)], "a conflict with the start of the log"),
+        ("always conflicts", vec![encode(&AppendResponse::Conflict)], "a conflict with the start of the log"),
     ] {
         let folder = tempfile::tempdir().expect("tempdir");
         let mut options = Options::new(1, "test", folder.path());
