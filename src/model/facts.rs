@@ -59,9 +59,9 @@ pub struct ServerFacts {
     pub connections: Option<(u32, u32)>,
     /// Replication channels this server receives from. Empty on a primary.
     pub channels: Vec<Channel>,
-    /// What `SHOW REPLICAS` lists; only read by a full inventory, else `None`.
+    /// The rows of `SHOW REPLICAS`; inventory only.
     pub replicas: Option<Vec<ListedReplica>>,
-    /// Dump threads in the process list; only read by a full inventory, else `None`.
+    /// Dump threads in the process list; inventory only.
     pub dump_clients: Option<Vec<DumpClient>>,
     /// `(sync_binlog, innodb_flush_log_at_trx_commit)`; inventory only.
     pub durability: Option<(u32, u32)>,
