@@ -1,4 +1,4 @@
-//! The command line, as its parser knows it.
+//! Generates the table of commands in docs/cli.md from the argument parser.
 
 use std::{collections::BTreeSet, fmt::Write};
 
@@ -9,7 +9,7 @@ use crate::made;
 
 const PAGE: &str = "docs/cli.md";
 
-/// `--to SERVER`, `CLUSTER`, `on|off`.
+/// Formats an argument as `--to SERVER`, `CLUSTER` or `on|off`.
 fn shape(arg: &Arg) -> String {
     let value = match (arg.get_possible_values(), arg.get_value_names()) {
         (values, _) if !values.is_empty() && arg.get_action().takes_values() => {
@@ -27,17 +27,17 @@ fn shape(arg: &Arg) -> String {
     }
 }
 
-/// A verb with what it needs, in its order; of a group, one. Its help has the options.
+/// Formats a command with its positional and required arguments. A required group is shown as alternatives.
 fn usage(path: &str, command: &Command) -> String {
     let own: Vec<&Arg> = command.get_arguments().filter(|arg| !arg.is_global_set()).collect();
-    let needed: Vec<_> = command.get_groups().filter(|group| group.is_required_set()).collect();
-    let (mut line, mut told) = (path.to_owned(), BTreeSet::new());
+    let required: Vec<_> = command.get_groups().filter(|group| group.is_required_set()).collect();
+    let (mut line, mut listed) = (path.to_owned(), BTreeSet::new());
     for arg in &own {
-        let group = needed.iter().find(|group| group.get_args().any(|id| id == arg.get_id()));
+        let group = required.iter().find(|group| group.get_args().any(|id| id == arg.get_id()));
         let shown = match group {
-            Some(group) if told.insert(group.get_id()) => {
-                let of = own.iter().filter(|other| group.get_args().any(|id| id == other.get_id()));
-                format!("({})", of.map(|arg| shape(arg)).collect::<Vec<_>>().join(" | "))
+            Some(group) if listed.insert(group.get_id()) => {
+                let members = own.iter().filter(|other| group.get_args().any(|id| id == other.get_id()));
+                format!("({})", members.map(|arg| shape(arg)).collect::<Vec<_>>().join(" | "))
             }
             Some(_) => continue,
             None if arg.is_required_set() => shape(arg),
@@ -49,21 +49,21 @@ fn usage(path: &str, command: &Command) -> String {
     line
 }
 
-fn verbs(path: &str, command: &Command, table: &mut String) {
-    for verb in command.get_subcommands() {
-        let path = format!("{path}{}", verb.get_name());
-        if verb.has_subcommands() {
-            verbs(&format!("{path} "), verb, table);
+fn add_rows(path: &str, command: &Command, table: &mut String) {
+    for subcommand in command.get_subcommands() {
+        let path = format!("{path}{}", subcommand.get_name());
+        if subcommand.has_subcommands() {
+            add_rows(&format!("{path} "), subcommand, table);
             continue;
         }
-        let about = verb.get_about().map(ToString::to_string).unwrap_or_default();
-        writeln!(table, "| `{}` | {about} |", usage(&path, verb).replace('|', "\\|")).unwrap();
+        let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
+        writeln!(table, "| `{}` | {about} |", usage(&path, subcommand).replace('|', "\\|")).unwrap();
     }
 }
 
 #[test]
-fn the_verbs() {
-    let mut table = "| verb | what it does |\n|---|---|\n".to_owned();
-    verbs("", &Cli::command(), &mut table);
+fn the_table_of_commands_is_current() {
+    let mut table = "| command | description |\n|---|---|\n".to_owned();
+    add_rows("", &Cli::command(), &mut table);
     made::part(PAGE, "verbs", &table);
 }
