@@ -10,12 +10,14 @@ use protox::prost_reflect::prost_types::{FileDescriptorSet, method_options::Idem
 /// The package that clients use.
 const PUBLIC_PACKAGE: &str = "quorate.v1";
 /// Methods that were added to a released service. Programs that implement its server trait must compile without them.
-const ADDED_METHODS: [(&str, &str); 5] = [
+const ADDED_METHODS: &[(&str, &str)] = &[
     ("quorate.node.v1", "hold_clients"),
+    (PUBLIC_PACKAGE, "confirm_hold"),
     (PUBLIC_PACKAGE, "get_binlog_positions"),
     (PUBLIC_PACKAGE, "get_cluster_policy"),
     (PUBLIC_PACKAGE, "set_cluster_policy"),
     (PUBLIC_PACKAGE, "set_server_lock"),
+    (PUBLIC_PACKAGE, "watch_holds"),
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -35,7 +37,22 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for (package, method) in ADDED_METHODS {
         add_default_body(&out.join(format!("{package}.rs")), method)?;
     }
-    Ok(())
+    box_stream(&out.join(format!("{PUBLIC_PACKAGE}.rs")), "WatchHolds", "Hold")
+}
+
+/// Replaces the associated stream type of an added streaming method by a boxed stream, because an associated type cannot have a default.
+fn box_stream(file: &Path, method: &str, item: &str) -> Result<(), Box<dyn std::error::Error>> {
+    let mut code = fs::read_to_string(file)?;
+    let start = code
+        .find(&format!("/// Server streaming response type for the {method} method."))
+        .ok_or(format!("no server trait has a stream type for `{method}`"))?;
+    let end = start + code[start..].find(';').ok_or("the declaration does not end")?;
+    code.replace_range(start..=end, "");
+    let boxed = format!("tonic::codegen::BoxStream<super::{item}>");
+    for owner in ["Self", "T"] {
+        code = code.replace(&format!("{owner}::{method}Stream"), &boxed);
+    }
+    Ok(fs::write(file, code)?)
 }
 
 /// Gives a method of a generated server trait a default body that returns UNIMPLEMENTED.

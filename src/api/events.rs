@@ -67,12 +67,10 @@ service!(Events: events_server::Events, EventsClient<crate::api::backend::Leader
         Ok(Response::new(Box::pin(batches)))
     }
 
-    type WatchHoldsStream = Pin<Box<dyn Stream<Item = Result<pb::Hold, Status>> + Send>>;
-
     async fn watch_holds(
         &self,
         request: Request<pb::WatchHoldsRequest>,
-    ) -> Result<Response<Self::WatchHoldsStream>, Status> {
+    ) -> Result<Response<tonic::codegen::BoxStream<pb::Hold>>, Status> {
         let input = request.into_inner();
         if input.encoded_len() > HOLD_NAMES_BYTES_MAX {
             return Err(bad_field("clusters", format!("at most {HOLD_NAMES_BYTES_MAX} bytes")));
