@@ -220,8 +220,8 @@ fn check_length(names: usize) -> Result<(), Status> {
 }
 
 fn operation_of(dispatcher: &Dispatcher, id: u64) -> Result<pb::Operation, Status> {
-    dispatcher.look(|state| match state.operations.get(&id) {
-        Some(found) => Ok(operation(state, found)),
+    dispatcher.read_with_time(|state, now_ms| match state.operations.get(&id) {
+        Some(found) => Ok(operation(state, found, now_ms)),
         None => {
             let suggestions = state.operations.keys().rev().take(3).map(u64::to_string).collect();
             Err(refused(&Refusal::Unknown {
@@ -238,11 +238,11 @@ async fn list_operations(
     input: pb::ListOperationsRequest,
 ) -> Result<pb::ListOperationsResponse, Status> {
     let limit = lists::wanted(input.limit)?;
-    dispatcher.look(|state| {
+    dispatcher.read_with_time(|state, now_ms| {
         let cluster = lists::of_cluster(state, &input.cluster)?;
         let wanted =
             state.operations.values().rev().filter(|o| cluster.as_ref().is_none_or(|id| &o.cluster == id));
-        let operations = wanted.take(limit).map(|found| operation(state, found)).collect();
+        let operations = wanted.take(limit).map(|found| operation(state, found, now_ms)).collect();
         Ok(pb::ListOperationsResponse { operations })
     })
 }

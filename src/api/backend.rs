@@ -282,6 +282,11 @@ pub trait Backend: Send + Sync + 'static {
     /// block.
     fn look(&self, see: &mut dyn FnMut(&State));
 
+    /// Returns the current log time, if this node knows it. The state's own log time advances only with log entries.
+    fn log_now_ms(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the latest log index that this node has applied. Once an index is visible here, `look` shows
     /// its effects.
     fn applied(&self) -> watch::Receiver<u64>;

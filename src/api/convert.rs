@@ -10,7 +10,7 @@ pub mod recovery;
 use std::collections::BTreeMap;
 
 use crate::{
-    core::{analysis::Severity, replicated::State, structure::Cluster},
+    core::{analysis::Severity, refusal::Refusal, replicated::State, structure::Cluster},
     model::server::ServerId,
 };
 
@@ -21,6 +21,19 @@ pub fn severity_name(severity: Severity) -> &'static str {
         Severity::Warning => "warning",
         Severity::Info => "info",
     }
+}
+
+/// Updates the countdown of a refusal, which was computed at the time of the last log entry, to `now_ms`.
+pub fn counted_down(mut refusal: Refusal, state: &State, now_ms: u64) -> Refusal {
+    let elapsed_ms = now_ms.saturating_sub(state.log_time_ms);
+    match &mut refusal {
+        Refusal::ClusterBlocked { left_s, .. }
+        | Refusal::Downtime { left_s, .. }
+        | Refusal::Maintenance { left_s, .. } => *left_s = left_s.saturating_sub(elapsed_ms / 1_000),
+        Refusal::BackOff { left_ms, .. } => *left_ms = left_ms.saturating_sub(elapsed_ms),
+        _ => {}
+    }
+    refusal
 }
 
 /// Maps server ids to addresses for display.

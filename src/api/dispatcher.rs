@@ -229,6 +229,12 @@ impl Dispatcher {
         look(self.backend.as_ref(), read)
     }
 
+    /// Reads the state together with the current log time, from which countdowns and running times are computed.
+    pub fn read_with_time<T>(&self, read: impl FnOnce(&State, u64) -> T) -> T {
+        let now_ms = self.backend.log_now_ms().unwrap_or(0);
+        self.look(|state| read(state, now_ms.max(state.log_time_ms)))
+    }
+
     /// Returns the stored outcome of a request id. A repeated request gets its first response, whatever the
     /// current state is.
     pub fn replayed(&self, request_id: &str) -> Option<Outcome> {

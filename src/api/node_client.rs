@@ -85,6 +85,10 @@ impl Backend for NodeClient {
         self.node.look(see);
     }
 
+    fn log_now_ms(&self) -> Option<u64> {
+        self.node.log_now_ms()
+    }
+
     fn applied(&self) -> watch::Receiver<u64> {
         self.node.applied()
     }

@@ -175,8 +175,7 @@ async fn get_settings(
     dispatcher: Dispatcher,
     _input: pb::GetSettingsRequest,
 ) -> Result<pb::Settings, Status> {
-    Ok(dispatcher.look(|state| {
-        let now = state.log_time_ms;
+    Ok(dispatcher.read_with_time(|state, now| {
         let address = |server: &crate::model::server::ServerId| {
             let member = state.cluster_of(server).and_then(|c| c.members.get(server));
             member.map(|m| m.address.to_string()).unwrap_or_default()
@@ -230,7 +229,7 @@ async fn get_settings(
                     left_ms: r.until_ms.map(|until| until.saturating_sub(now)),
                 })
                 .collect(),
-            blocks: state.blocks.values().map(|b| block(state, b)).collect(),
+            blocks: state.blocks.values().map(|b| block(state, b, now)).collect(),
             tags: state
                 .cluster_tags
                 .iter()

@@ -3,10 +3,11 @@
 use tonic::Status;
 
 use super::{
-    backend::RoleChange,
+    backend::{Failure, RoleChange},
     convert::{
         alias_of,
         cluster::{against, stage_name, standing_blocks, whole},
+        counted_down,
         explain::{agreement, no_verdict},
         plan::plan,
         reach::reach,
@@ -52,7 +53,7 @@ async fn list_recoveries(
 ) -> Result<pb::ListRecoveriesResponse, Status> {
     let limit = lists::wanted(input.limit)?;
     let before = if input.before == 0 { u64::MAX } else { input.before };
-    dispatcher.look(|state| {
+    dispatcher.read_with_time(|state, now_ms| {
         let cluster = lists::of_cluster(state, &input.cluster)?;
         let wanted = state
             .recoveries
@@ -60,7 +61,7 @@ async fn list_recoveries(
             .rev()
             .map(|(_, recovery)| recovery)
             .filter(|r| cluster.as_ref().is_none_or(|id| &r.cluster == id));
-        let recoveries = wanted.take(limit).map(|r| record(state, r)).collect();
+        let recoveries = wanted.take(limit).map(|r| record(state, r, now_ms)).collect();
         Ok(pb::ListRecoveriesResponse { recoveries })
     })
 }
@@ -87,8 +88,8 @@ async fn get_recovery(
 }
 
 fn record_of(dispatcher: &Dispatcher, id: u64) -> Result<pb::RecoveryRecord, Status> {
-    dispatcher.look(|state| match state.recoveries.get(&id) {
-        Some(recovery) => Ok(record(state, recovery)),
+    dispatcher.read_with_time(|state, now_ms| match state.recoveries.get(&id) {
+        Some(recovery) => Ok(record(state, recovery, now_ms)),
         None => Err(refused(&unknown_recovery(state, id))),
     })
 }
@@ -192,8 +193,13 @@ async fn operate(
         plan.blocked_by.extend(unproven(&dispatcher, &wish).await?);
         return Ok(pb::OperationResponse { recovery: None, plan: Some(plan) });
     }
-    let id = dispatcher.backend.start(&wish, mutation.by, Some(mutation.request_id)).await?;
-    Ok(started(record_of(&dispatcher, id)?))
+    match dispatcher.backend.start(&wish, mutation.by, Some(mutation.request_id)).await {
+        Ok(id) => Ok(started(record_of(&dispatcher, id)?)),
+        Err(Failure::Refused(refusal)) => {
+            Err(refused(&dispatcher.read_with_time(|state, now_ms| counted_down(refusal, state, now_ms))))
+        }
+        Err(failure) => Err(failure.into()),
+    }
 }
 
 /// Returns the refusal of a forced failover that lacks a majority's verdicts, unless that rule is waived.
@@ -234,9 +240,11 @@ fn wish(state: &State, ask: Ask<'_>) -> Result<RoleChange, Status> {
 }
 
 async fn planned(dispatcher: &Dispatcher, change: &RoleChange) -> Result<pb::Plan, Status> {
-    let view = dispatcher.backend.plan(change).await?;
+    let mut view = dispatcher.backend.plan(change).await?;
     let index = *dispatcher.backend.applied().borrow();
-    dispatcher.look(|state| {
+    dispatcher.read_with_time(|state, now_ms| {
+        view.refused_by =
+            view.refused_by.into_iter().map(|refusal| counted_down(refusal, state, now_ms)).collect();
         let cluster = found(state.find_cluster(&change.cluster.0))?;
         Ok(plan(cluster, change.kind, &view, index))
     })
@@ -263,11 +271,11 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     let elsewhere = dispatcher.backend.members_elsewhere(&id).await;
     let live = dispatcher.backend.live(&id);
     let me = dispatcher.backend.node_id();
-    dispatcher.look(|state| {
+    dispatcher.read_with_time(|state, now_ms| {
         let cluster = found(state.find_cluster(&id.0))?;
-        let members = whole(state, cluster, &live, &[], log_index).members;
+        let members = whole(state, cluster, &live, &[], log_index, now_ms).members;
         let (witnesses, agreement) = agreement(state, cluster, &dated_verdicts);
-        let mut against = against(state, cluster);
+        let mut against = against(state, cluster, now_ms);
         // If a majority agrees on a failure and no recovery is running, the leader's last refusal explains
         // why.
         let refused = refused_last(state, &id).filter(|_| agreement.agreed && cluster.slot.is_none());
@@ -279,7 +287,7 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
             primary_epoch: cluster.epoch,
             witnesses,
             agreement: Some(agreement),
-            blocks: standing_blocks(state, cluster),
+            blocks: standing_blocks(state, cluster, now_ms),
             against,
             recovery: cluster.slot,
             orders: orders(state, &id),

@@ -219,9 +219,9 @@ fn whole_cluster(
 ) -> Result<pb::Cluster, Status> {
     let live = dispatcher.backend.live(id);
     let index = *dispatcher.backend.applied().borrow();
-    dispatcher.look(|state| {
+    dispatcher.read_with_time(|state, now_ms| {
         let cluster = found(state.find_cluster(&id.0))?;
-        let mut shown = pb::Cluster { problems, ..whole(state, cluster, &live, &[], index) };
+        let mut shown = pb::Cluster { problems, ..whole(state, cluster, &live, &[], index, now_ms) };
         stalled::correct_status(&mut shown);
         Ok(shown)
     })

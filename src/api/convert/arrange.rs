@@ -6,7 +6,7 @@ use crate::{
     proto::v1::{self as pb, operation as parts},
 };
 
-pub fn operation(state: &State, operation: &Operation) -> pb::Operation {
+pub fn operation(state: &State, operation: &Operation, now_ms: u64) -> pb::Operation {
     let addresses = Addresses::of(state.clusters.get(&operation.cluster));
     let left = match &operation.course {
         Course::Unfinished { left, .. } => left.as_slice(),
@@ -36,7 +36,7 @@ pub fn operation(state: &State, operation: &Operation) -> pb::Operation {
             .collect(),
         requested_by: operation.by.clone(),
         started_unix_ms: operation.started_wall_ms,
-        took_ms: operation.ended_ms.unwrap_or(state.log_time_ms).saturating_sub(operation.started_ms),
+        took_ms: operation.ended_ms.unwrap_or(now_ms).saturating_sub(operation.started_ms),
         owner_node: operation.owner.0,
         // Only plans have notes.
         notes: Vec::new(),

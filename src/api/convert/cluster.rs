@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Addresses, alias_of, severity_name};
+use super::{Addresses, alias_of, counted_down, severity_name};
 use crate::{
     api::{
         backend::{LiveServer, ProblemView},
@@ -40,8 +40,7 @@ pub fn pause(pause: &Pause, now_ms: u64) -> pb::Pause {
 }
 
 /// Converts a recovery cooldown, with its remaining time.
-pub fn block(state: &State, block: &Block) -> pb::Block {
-    let now_ms = state.log_time_ms;
+pub fn block(state: &State, block: &Block, now_ms: u64) -> pb::Block {
     let (lifted_by, lifted_why) = match &block.lifted {
         Some((by, why, _)) => (by.clone(), why.clone()),
         None => Default::default(),
@@ -59,17 +58,16 @@ pub fn block(state: &State, block: &Block) -> pb::Block {
 }
 
 /// Returns the active recovery cooldowns of a cluster.
-pub fn standing_blocks(state: &State, cluster: &Cluster) -> Vec<pb::Block> {
-    let now = state.log_time_ms;
-    let is_active = |b: &&Block| b.cluster == cluster.id && b.lifted.is_none() && b.until_ms > now;
-    state.blocks.values().filter(is_active).map(|b| block(state, b)).collect()
+pub fn standing_blocks(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Block> {
+    let is_active = |b: &&Block| b.cluster == cluster.id && b.lifted.is_none() && b.until_ms > now_ms;
+    state.blocks.values().filter(is_active).map(|b| block(state, b, now_ms)).collect()
 }
 
 /// Returns the suspensions and rate limits that currently prevent an automatic failover.
-pub fn against(state: &State, cluster: &Cluster) -> Vec<pb::Refusal> {
+pub fn against(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Refusal> {
     let paused = state.automatic_pause(cluster);
     let rated = state.automatic_rate(cluster, Class::Primary);
-    paused.into_iter().chain(rated).map(|refusal| as_message(&refusal)).collect()
+    paused.into_iter().chain(rated).map(|refusal| as_message(&counted_down(refusal, state, now_ms))).collect()
 }
 
 fn durability_mode(durability: &Durability) -> &'static str {
@@ -139,10 +137,10 @@ pub fn whole(
     live: &BTreeMap<ServerId, LiveServer>,
     problems: &[ProblemView],
     log_index: u64,
+    now_ms: u64,
 ) -> pb::Cluster {
     let addresses = Addresses::of(Some(cluster));
-    let now = state.log_time_ms;
-    let view = MemberView { state: Some(state), cluster, addresses: &addresses, live };
+    let view = MemberView { state: Some(state), cluster, addresses: &addresses, live, now_ms };
     pb::Cluster {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
@@ -154,11 +152,11 @@ pub fn whole(
         durability: Some(durability(cluster, &addresses)),
         members: view.all(),
         problems: problems.iter().map(|p| problem(cluster, p)).collect(),
-        blocks: standing_blocks(state, cluster),
+        blocks: standing_blocks(state, cluster, now_ms),
         recovery: cluster.slot,
         recoveries: Some(switch(&cluster.recoveries)),
-        maintenance: state.maintenance.get(&cluster.id).map(|p| pause(p, now)),
-        paused: against(state, cluster),
+        maintenance: state.maintenance.get(&cluster.id).map(|p| pause(p, now_ms)),
+        paused: against(state, cluster, now_ms),
         log_index,
         tags: state.cluster_tags.get(&cluster.id).cloned().unwrap_or_default().into_iter().collect(),
     }
@@ -168,7 +166,7 @@ pub fn whole(
 /// results.
 pub fn members_found(cluster: &Cluster) -> Vec<pb::Member> {
     let addresses = Addresses::of(Some(cluster));
-    MemberView { state: None, cluster, addresses: &addresses, live: &BTreeMap::new() }.all()
+    MemberView { state: None, cluster, addresses: &addresses, live: &BTreeMap::new(), now_ms: 0 }.all()
 }
 
 /// Returns the members with their depth: the primary first, and each member followed by its replicas. Members
@@ -208,6 +206,7 @@ struct MemberView<'a> {
     cluster: &'a Cluster,
     addresses: &'a Addresses,
     live: &'a BTreeMap<ServerId, LiveServer>,
+    now_ms: u64,
 }
 
 impl MemberView<'_> {
@@ -220,7 +219,7 @@ impl MemberView<'_> {
         let observed = self.live.get(&member.server);
         let attempt = observed.and_then(|o| o.last_attempt.as_ref());
         let downtime =
-            self.state.and_then(|s| s.downtimes.get(&member.server).map(|p| pause(p, s.log_time_ms)));
+            self.state.and_then(|s| s.downtimes.get(&member.server).map(|p| pause(p, self.now_ms)));
         let order = self.state.and_then(|s| s.order_of(&member.server));
         let tags = self.state.and_then(|s| s.tags.get(&member.server));
         let is_responding = attempt.is_none_or(|(end, _)| *end == AttemptEnd::Answered);
@@ -457,9 +456,20 @@ mod tests {
             let primary = read(samples::facts(Flavor::MySql, 1), 100);
             let live =
                 BTreeMap::from([(samples::id(1), primary), (samples::id(2), read(replica.clone(), age_ms))]);
-            let shown = whole(&State::default(), &samples::cluster(Flavor::MySql, 2), &live, &[], 1);
+            let shown = whole(&State::default(), &samples::cluster(Flavor::MySql, 2), &live, &[], 1, 0);
             assert_eq!(shown.members[1].live.as_ref().unwrap().gtid_ahead, own.to_string(), "{age_ms}");
         }
+    }
+
+    #[test]
+    fn a_downtime_counts_down_between_log_entries() {
+        let mut state = State { log_time_ms: 10_000, ..State::default() };
+        state
+            .downtimes
+            .insert(samples::id(1), Pause { by: "anna".into(), why: "disk".into(), until_ms: 70_000 });
+        let shown = whole(&state, &samples::cluster(Flavor::MySql, 2), &BTreeMap::new(), &[], 1, 25_000);
+        assert_eq!(shown.members[0].downtime.as_ref().unwrap().left_ms, 45_000);
+        assert_eq!(shown.paused[0].metadata["left_s"], "45");
     }
 
     #[test]
@@ -469,7 +479,7 @@ mod tests {
             let facts = Some((samples::facts(Flavor::MySql, 1), 120));
             let live =
                 BTreeMap::from([(samples::id(1), LiveServer { facts, last_attempt: Some((end, 20)) })]);
-            let shown = whole(&State::default(), &cluster, &live, &[], 1);
+            let shown = whole(&State::default(), &cluster, &live, &[], 1, 0);
             shown.members[0].status.clone()
         };
         assert_eq!(status(AttemptEnd::Answered), "ok");

@@ -13,7 +13,7 @@ use crate::{
     proto::v1 as pb,
 };
 
-pub fn record(state: &State, recovery: &Recovery) -> pb::RecoveryRecord {
+pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRecord {
     let cluster = state.clusters.get(&recovery.cluster);
     let addresses = Addresses::of(cluster);
     let decision = recovery.decision.as_ref();
@@ -32,7 +32,7 @@ pub fn record(state: &State, recovery: &Recovery) -> pb::RecoveryRecord {
         new_primary: decision.map(|d| d.candidate.address.to_string()).unwrap_or_default(),
         started_unix_ms: recovery.started_wall_ms,
         ended_unix_ms: recovery.ended_wall_ms.unwrap_or_default(),
-        took_ms: recovery.ended_ms.unwrap_or(state.log_time_ms).saturating_sub(recovery.started_ms),
+        took_ms: recovery.ended_ms.unwrap_or(now_ms).saturating_sub(recovery.started_ms),
         reason: recovery.reason.clone(),
         requested_by: recovery.requested_by.clone().unwrap_or_default(),
         waived: recovery.waived.iter().map(|w| waiver(*w).into()).collect(),
@@ -195,7 +195,7 @@ mod tests {
         // Node 2 has since been removed, and node 4, then a learner, has become a voter.
         state.set_voters(BTreeMap::from([1, 3, 4].map(|node| (node, "i".into()))));
         let was_voter: Vec<bool> =
-            record(&state, &recovery).evidence.iter().map(|verdict| verdict.voter).collect();
+            record(&state, &recovery, 0).evidence.iter().map(|verdict| verdict.voter).collect();
         assert_eq!(was_voter, [true, true, false]);
     }
 }
