@@ -22,6 +22,7 @@ use crate::{
     core::{
         refusal::Refusal,
         replicated::{Change, Command, Outcome, State},
+        structure::{Cluster, Member},
     },
     mistake::{Mistake, planted},
     proto::v1 as pb,
@@ -346,4 +347,19 @@ fn lost_answer() -> Status {
 /// Converts the refusal of a name lookup to a status.
 pub fn found<T>(result: Result<T, Refusal>) -> Result<T, Status> {
     result.map_err(|refusal| refused(&refusal))
+}
+
+/// Resolves a name that may refer to a server or to a whole cluster.
+///
+/// An alias takes precedence over a host of the same name. A host name never stands for its cluster, even if several servers of that cluster run on the host.
+pub fn find_target<'a>(state: &'a State, name: &str) -> Result<(&'a Cluster, Option<&'a Member>), Refusal> {
+    if let Some(cluster) = state.clusters.values().find(|cluster| cluster.alias.as_deref() == Some(name)) {
+        return Ok((cluster, None));
+    }
+    let not_a_server = match state.find_server(name) {
+        Ok((cluster, member)) => return Ok((cluster, Some(member))),
+        Err(refusal) => refusal,
+    };
+    let cluster = state.find_cluster(name)?;
+    if cluster.id.0 == name { Ok((cluster, None)) } else { Err(not_a_server) }
 }

@@ -9,7 +9,7 @@ use super::{
         alias_of,
         cluster::{block, pause, switch},
     },
-    dispatcher::{Dispatcher, Mutation, found},
+    dispatcher::{Dispatcher, Mutation, find_target, found},
     forward::service,
     status::{bad_field, check_words},
 };
@@ -161,9 +161,9 @@ async fn set_tag(dispatcher: Dispatcher, input: pb::SetTagRequest) -> Result<pb:
     let effect = dispatcher.mutate(mutation, |state| {
         let (mut servers, mut clusters) = (BTreeSet::new(), BTreeSet::new());
         for target in &targets {
-            match state.find_server(target) {
-                Ok((_, member)) => servers.insert(member.server.clone()),
-                Err(_) => clusters.insert(found(state.find_cluster(target))?.id.clone()),
+            match found(find_target(state, target))? {
+                (_, Some(member)) => servers.insert(member.server.clone()),
+                (cluster, None) => clusters.insert(cluster.id.clone()),
             };
         }
         Ok(Change::SetTag { servers, clusters, tag, value: (!remove).then_some(tag_value) })

@@ -8,7 +8,7 @@ use tonic::Status;
 use super::{
     backend::{Checked, DiscoverWish, Discovered, Found},
     convert::cluster::{members_found, summary, whole},
-    dispatcher::{Dispatcher, Mutation, found},
+    dispatcher::{Dispatcher, Mutation, find_target, found},
     forward::service,
     status::bad_field,
 };
@@ -45,11 +45,13 @@ service!(Topology: topology_server::Topology, TopologyClient<crate::api::backend
 
 async fn check(dispatcher: Dispatcher, input: pb::CheckRequest) -> Result<pb::CheckResponse, Status> {
     let pb::CheckRequest { target, own } = input;
-    let (cluster, server) = dispatcher.look(|state| match state.find_server(&target) {
-        Ok((cluster, member)) => Ok((cluster.id.clone(), Some(member.server.clone()))),
-        Err(_) if target.is_empty() => Ok((ClusterId(String::new()), None)),
-        Err(_) => found(state.find_cluster(&target)).map(|cluster| (cluster.id.clone(), None)),
-    })?;
+    let (cluster, server) = match target.is_empty() {
+        true => (ClusterId(String::new()), None),
+        false => dispatcher.look(|state| {
+            found(find_target(state, &target))
+                .map(|(cluster, member)| (cluster.id.clone(), member.map(|member| member.server.clone())))
+        })?,
+    };
     let Checked { findings, servers, nodes } =
         dispatcher.backend.check(&cluster, server.as_ref(), own).await?;
     let mut warnings = match own {

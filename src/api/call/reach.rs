@@ -10,7 +10,10 @@ use tonic::Status;
 
 use super::denied;
 use crate::{
-    api::{backend::Failure, dispatcher::found},
+    api::{
+        backend::Failure,
+        dispatcher::{find_target, found},
+    },
     core::{refusal::Refusal, replicated::State, structure::Cluster},
     proto::{self, Rpc},
     rights::{Grant, Named, Role},
@@ -21,7 +24,7 @@ use crate::{
 enum Content {
     Cluster,
     Server,
-    /// A server if one has that name, otherwise a cluster.
+    /// Either of the two, as [`find_target`] decides.
     ServerOrCluster,
     /// Free text that names neither a server nor a cluster.
     Text,
@@ -93,7 +96,9 @@ fn resolve_name<'a>(field: &str, name: &mut String, state: &'a State) -> Result<
     let (cluster, id) = found(match content_of(field) {
         Some(Content::Cluster) => as_cluster(name),
         Some(Content::Server) => as_server(name),
-        Some(Content::ServerOrCluster) => as_server(name).or_else(|_| as_cluster(name)),
+        Some(Content::ServerOrCluster) => find_target(state, name).map(|(cluster, member)| {
+            (cluster, member.map_or(&cluster.id.0, |member| &member.server.0).clone())
+        }),
         Some(Content::Text) => return Ok(None),
         None => return Err(denied(format!("only an operator of all clusters may set `{field}`"))),
     })?;
