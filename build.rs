@@ -13,8 +13,10 @@ const PUBLIC_PACKAGE: &str = "quorate.v1";
 const ADDED_METHODS: &[(&str, &str)] = &[
     ("quorate.node.v1", "hold_clients"),
     (PUBLIC_PACKAGE, "confirm_hold"),
+    (PUBLIC_PACKAGE, "drain_servers"),
     (PUBLIC_PACKAGE, "get_binlog_positions"),
     (PUBLIC_PACKAGE, "get_cluster_policy"),
+    (PUBLIC_PACKAGE, "return_servers"),
     (PUBLIC_PACKAGE, "set_cluster_policy"),
     (PUBLIC_PACKAGE, "set_server_lock"),
     (PUBLIC_PACKAGE, "watch_holds"),

@@ -8,6 +8,7 @@ mod bounded_listener;
 mod call;
 mod convert;
 mod dispatcher;
+mod drain;
 mod events;
 mod forward;
 mod limit;

@@ -9,6 +9,7 @@ use tonic::Status;
 use super::{
     convert::arrange::{operation, planned},
     dispatcher::{Dispatcher, Mutation, found},
+    drain::{drain_servers, return_servers},
     forward::service,
     lists::{self, LIST_MAX},
     status::{bad_field, check_words, refused},
@@ -53,9 +54,11 @@ service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::api::backend::Le
     wait_operation(WaitOperationRequest) -> Operation;
     list_errant(ListErrantRequest) -> ListErrantResponse;
     get_binlog_positions(GetBinlogPositionsRequest) -> GetBinlogPositionsResponse;
+    drain_servers(DrainServersRequest) -> DrainStatus;
+    return_servers(ReturnServersRequest) -> DrainStatus;
 });
 
-async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb::Operation, Status> {
+pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb::Operation, Status> {
     match dispatcher.replayed(&input.request_id) {
         Some(Outcome::Done { id, .. }) => return operation_of(&dispatcher, id),
         Some(Outcome::Refused(refusal)) => return Err(refused(&refusal)),
@@ -219,7 +222,7 @@ fn check_length(names: usize) -> Result<(), Status> {
     }
 }
 
-fn operation_of(dispatcher: &Dispatcher, id: u64) -> Result<pb::Operation, Status> {
+pub fn operation_of(dispatcher: &Dispatcher, id: u64) -> Result<pb::Operation, Status> {
     dispatcher.read_with_time(|state, now_ms| match state.operations.get(&id) {
         Some(found) => Ok(operation(state, found, now_ms)),
         None => {
@@ -313,7 +316,7 @@ async fn get_binlog_positions(
     Ok(pb::GetBinlogPositionsResponse { positions: join_all(reads).await.into_iter().flatten().collect() })
 }
 
-async fn wait_operation(
+pub async fn wait_operation(
     dispatcher: Dispatcher,
     input: pb::WaitOperationRequest,
 ) -> Result<pb::Operation, Status> {

@@ -5,7 +5,7 @@
 //! leader. While there is no leader, or the leader changes, the first node retries for a short time, but only
 //! if the request is safe to repeat.
 
-mod request_id;
+pub mod request_id;
 
 use std::{error::Error as _, future::Future, sync::Arc, time::Duration};
 

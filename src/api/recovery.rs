@@ -16,7 +16,7 @@ use super::{
     dispatcher::{Dispatcher, Mutation, found},
     forward::service,
     lists,
-    status::{as_message, bad_field, check_words, refused},
+    status::{as_message, bad_field, check_words, refused, status_as_message},
 };
 use crate::{
     core::{
@@ -87,7 +87,7 @@ async fn get_recovery(
     record_of(&dispatcher, input.recovery)
 }
 
-fn record_of(dispatcher: &Dispatcher, id: u64) -> Result<pb::RecoveryRecord, Status> {
+pub fn record_of(dispatcher: &Dispatcher, id: u64) -> Result<pb::RecoveryRecord, Status> {
     dispatcher.read_with_time(|state, now_ms| match state.recoveries.get(&id) {
         Some(recovery) => Ok(record(state, recovery, now_ms)),
         None => Err(refused(&unknown_recovery(state, id))),
@@ -99,7 +99,7 @@ fn unknown_recovery(state: &State, id: u64) -> Refusal {
     Refusal::Unknown { what: "recovery".into(), name: id.to_string(), near: newest }
 }
 
-async fn wait_recovery(
+pub async fn wait_recovery(
     dispatcher: Dispatcher,
     input: pb::WaitRecoveryRequest,
 ) -> Result<pb::RecoveryRecord, Status> {
@@ -140,7 +140,7 @@ async fn failover(
     operate(dispatcher, request, Mutation { request_id: &request_id, validate_only, by: &by }).await
 }
 
-async fn switchover(
+pub async fn switchover(
     dispatcher: Dispatcher,
     input: pb::SwitchoverRequest,
 ) -> Result<pb::OperationResponse, Status> {
@@ -151,7 +151,7 @@ async fn switchover(
 }
 
 /// Converts the waivers of a request. A switchover takes the waiver for prepared XA transactions, and a failover all others.
-fn waivers(kind: Kind, numbers: &[i32]) -> Result<Vec<Waiver>, Status> {
+pub fn waivers(kind: Kind, numbers: &[i32]) -> Result<Vec<Waiver>, Status> {
     if numbers.len() > WAIVERS_MAX {
         return Err(bad_field("waive", format!("at most {WAIVERS_MAX} rules")));
     }
@@ -265,7 +265,7 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     let dated_verdicts = dispatcher.backend.dated_verdicts(&id).await;
     let (plan, plan_refusal) = match planned(&dispatcher, &if_it_died(&id)).await {
         Ok(plan) => (Some(plan), None),
-        Err(why) => (None, Some(refusal_of(&why))),
+        Err(why) => (None, Some(status_as_message(&why))),
     };
     let log_index = *dispatcher.backend.applied().borrow();
     let elsewhere = dispatcher.backend.members_elsewhere(&id).await;
@@ -305,11 +305,6 @@ fn refused_last(state: &State, cluster: &ClusterId) -> Option<pb::Refusal> {
     let last = state.audit.iter().rev().find(|e| e.cluster.as_ref() == Some(cluster) && of_start(e.kind))?;
     let (reason, text) = last.text.split_once(": ").filter(|_| last.kind == EventKind::RecoveryRefused)?;
     Some(pb::Refusal { reason: reason.to_owned(), text: text.to_owned(), ..Default::default() })
-}
-
-fn refusal_of(why: &Status) -> pb::Refusal {
-    let info = super::status::error_info(why).unwrap_or_default();
-    pb::Refusal { reason: info.reason, text: why.message().to_owned(), metadata: info.metadata }
 }
 
 fn orders(state: &State, cluster: &ClusterId) -> Vec<pb::StandingOrder> {

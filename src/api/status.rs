@@ -182,6 +182,12 @@ pub fn as_message(refusal: &Refusal) -> pb::Refusal {
     }
 }
 
+/// Converts an error to a message that can be part of a response.
+pub fn status_as_message(status: &Status) -> pb::Refusal {
+    let info = error_info(status).unwrap_or_default();
+    pb::Refusal { reason: info.reason, text: status.message().to_owned(), metadata: info.metadata }
+}
+
 /// Returns the metadata of a refusal.
 fn numbers(refusal: &Refusal) -> Vec<(&'static str, String)> {
     match refusal {

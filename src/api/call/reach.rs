@@ -19,6 +19,9 @@ use crate::{
     rights::{Grant, Named, Role},
 };
 
+/// The field that limits a request for a whole datacenter to certain clusters.
+const ALLOWED_CLUSTERS: &str = "allowed_clusters";
+
 /// What a text field of a request holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Content {
@@ -32,13 +35,13 @@ enum Content {
 
 fn content_of(field: &str) -> Option<Content> {
     match field {
-        "cluster" => Some(Content::Cluster),
+        "cluster" | ALLOWED_CLUSTERS => Some(Content::Cluster),
         "server" | "servers" | "source" | "target" | "of" | "to" | "regroup" | "swap" => {
             Some(Content::Server)
         }
         "targets" => Some(Content::ServerOrCluster),
         "tag" | "tag_value" | "request_id" | "by" | "why" | "comment" | "alias" | "rule" | "matching"
-        | "purge_logs" => Some(Content::Text),
+        | "purge_logs" | "datacenter" => Some(Content::Text),
         _ => None,
     }
 }
@@ -53,11 +56,26 @@ pub fn resolve_and_authorize<R: Rpc>(grant: &Grant, request: &mut R, state: &Sta
     let method = proto::method(R::PATH).expect("the path was generated from the descriptors");
     let mut message = DynamicMessage::new(method.input());
     message.transcode_from(request).map_err(internal)?;
+    limit_datacenter(&mut message, grant, state);
     let mut clusters = Vec::new();
     resolve_message(&mut message, state, &mut clusters)?;
     grant.may_act_on(&clusters).map_err(denied)?;
     *request = message.transcode_to().map_err(internal)?;
     Ok(())
+}
+
+/// Limits a request for a whole datacenter to the clusters that the caller may change, unless the caller has set a limit itself. The limit is then authorized like any other list of clusters.
+fn limit_datacenter(message: &mut DynamicMessage, grant: &Grant, state: &State) {
+    if message.has_field_by_name("datacenter") && !message.has_field_by_name(ALLOWED_CLUSTERS) {
+        let allowed = state.clusters.values().filter(|cluster| grant.may_act_on(&[named(cluster)]).is_ok());
+        let ids = allowed.map(|cluster| Value::String(cluster.id.0.clone())).collect();
+        // A request that lacks the field stays unlimited, and is therefore refused.
+        drop(message.try_set_field_by_name(ALLOWED_CLUSTERS, Value::List(ids)));
+    }
+}
+
+fn named(cluster: &Cluster) -> Named {
+    Named { id: cluster.id.0.clone(), alias: cluster.alias.clone() }
 }
 
 fn resolve_message(
@@ -80,9 +98,7 @@ fn resolve_message(
                 }
                 _ => None,
             };
-            clusters.extend(
-                cluster.map(|cluster| Named { id: cluster.id.0.clone(), alias: cluster.alias.clone() }),
-            );
+            clusters.extend(cluster.map(named));
         }
     }
     Ok(())

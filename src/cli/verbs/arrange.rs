@@ -94,14 +94,16 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Res
             };
             (change, flags)
         }
-        ArrangeVerb::Drain { servers, work } => return drain::out(session, out, servers, &work).await,
+        ArrangeVerb::Drain { servers, work } => {
+            return drain::drain_servers(session, out, servers, &work).await;
+        }
         ArrangeVerb::Evacuate { datacenter, work } => {
             return drain::evacuate(session, out, &datacenter, &work).await;
         }
         ArrangeVerb::Return { servers, datacenter, dry_run } => {
             return match datacenter {
-                Some(datacenter) => drain::refill(session, out, &datacenter, dry_run).await,
-                None => drain::back(session, out, servers, dry_run).await,
+                Some(datacenter) => drain::return_datacenter(session, out, &datacenter, dry_run).await,
+                None => drain::return_servers(session, out, servers, dry_run).await,
             };
         }
         ArrangeVerb::Operations { cluster, limit } => return list(session, out, cluster, limit).await,

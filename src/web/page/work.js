@@ -1,164 +1,120 @@
-// Taking servers out for work, and back: a few changes one after the other, as the command line makes them.
+// The dialogs that drain servers and return them to service. The leader does the work, so it continues if the browser is closed.
 
-import { change, read } from './api.js'
+import { change, Refused, requestId, Unreachable } from './api.js'
 import { DATACENTER, FOR, WHY } from './fields.js'
 import { listed, parseSpan } from './words.js'
 
-/** @import { Cluster, Operation as Arranged } from 'api' */
+/** @import { ClusterDrain, DrainStatus, Operation as Arranged } from 'api' */
 /** @import { Operation, Values } from './operations.js' */
-/** @typedef {{ cluster: Cluster, servers: string[] }} Some Servers of one cluster. */
-/** @typedef {{ name: string, told: string[], answer?: any, error?: Error }} Part What would become of some servers, or why nothing. */
-/** @typedef {(part: string, service: 'Arrange' | 'Operations' | 'Recovery', method: string, body: object) => Promise<any>} Make */
+/** @typedef {{ name: string, told: string[], answer?: any, error?: Error }} Part The plan for one cluster, or the reason why it is refused. */
+/** @typedef {'DrainServers' | 'ReturnServers'} Method */
 
 const WAIT_MS = 5000
+const RETRY_MS = 500
+/** How long a running request is repeated while there is no leader or no response. */
+const RETRY_LIMIT_MS = 30000
 
-/** Waits until servers are as wished, or as before. @param {Arranged} now */
-export async function settled(now) {
-  while (['running', 'undoing'].includes(now.state)) {
-    now = await change('Arrange', 'WaitOperation', { operation: now.id, steps: now.steps.length, timeout_ms: WAIT_MS })
+/** Waits until an operation has finished or has been rolled back. @param {Arranged} operation */
+export async function settled(operation) {
+  while (['running', 'undoing'].includes(operation.state)) {
+    operation = await change('Arrange', 'WaitOperation', { operation: operation.id, steps: operation.steps.length, timeout_ms: WAIT_MS })
   }
-  return now
+  return operation
 }
 
-/** @param {Make} make @param {string} part @param {object} wish */
-async function arrange(make, part, wish) {
-  const now = await settled(await make(part, 'Arrange', 'Arrange', wish))
-  if (now.id && now.state !== 'done') throw new Error(`${now.wish}: ${now.state}. ${now.why}`)
-}
-
-/** @param {Make} make @param {string} cluster */
-async function switchOver(make, cluster) {
-  let { recovery } = await make('switch', 'Recovery', 'Switchover', { cluster })
-  while (recovery.state === 'RECOVERY_STATE_RUNNING') recovery = await change('Recovery', 'WaitRecovery', { recovery: recovery.id, timeout_ms: WAIT_MS })
-  if (recovery.state !== 'RECOVERY_STATE_SUCCEEDED') throw new Error(`${recovery.old_primary} is the primary still: ${recovery.reason}`)
-}
-
-/** What people have set for servers. @returns {Promise<Map<string, { rule: string, left_ms?: number }>>} */
-async function rules() {
-  const { value } = await read('Operations', 'GetSettings')
-  return new Map(value.rules.filter(({ rule }) => rule !== 'neutral').map(rule => [rule.address, rule]))
-}
-
-/** Ends downtime, and the rule that ends by itself: another one was set by a person. @param {Make} make @param {string} part @param {string[]} servers */
-async function again(make, part, servers) {
-  const set = await rules()
-  for (const [at, server] of servers.entries()) {
-    await make(`${part}-${at}`, 'Operations', 'SetDowntime', { server, for_ms: 0 })
-    const rule = set.get(server)
-    if (rule?.rule === 'must_not' && rule.left_ms !== undefined) await make(`${part}-rule-${at}`, 'Operations', 'SetPromotionRule', { server, rule: 'neutral' })
-  }
-}
-
-/** @param {Some} some @param {Values} values @param {Make} make */
-async function drain({ cluster, servers }, values, make) {
-  const for_ms = parseSpan(values.for), set = await rules()
-  // First of all: none of them is to be the new primary.
-  for (const [at, server] of servers.entries()) {
-    await make(`down-${at}`, 'Operations', 'SetDowntime', { server, for_ms, why: values.why })
-    if (!set.has(server)) await make(`rule-${at}`, 'Operations', 'SetPromotionRule', { server, rule: 'must_not', for_ms })
-  }
-  try {
-    if (servers.includes(cluster.primary)) await switchOver(make, cluster.cluster)
-    await arrange(make, 'move', { drain: { servers } })
-  } catch (error) {
-    await again(make, 'undo', servers)
-    throw error
-  }
-}
-
-/** @param {Some} some @param {Values} _ @param {Make} make */
-async function giveBack({ servers }, _, make) {
-  await arrange(make, 'back', { give_back: { servers } })
-  await again(make, 'again', servers)
-}
-
-/** @param {Some} some @param {Make} ask @returns {Promise<Partial<Part>>} */
-async function drained({ cluster, servers }, ask) {
-  const told = ['In downtime meanwhile, and not promoted.']
-  if (!servers.includes(cluster.primary)) return { told, answer: await ask('', 'Arrange', 'Arrange', { drain: { servers } }) }
-  const answer = await ask('', 'Recovery', 'Switchover', { cluster: cluster.cluster })
-  // Who takes over is chosen once these are out: with several of them that may be another one.
-  const open = servers.length > 1 && !answer.plan.blocked_by.length
-  return open ? { told: [`${cluster.primary} is the primary: one that stays takes over first.`, ...told] } : { told, answer }
-}
-
-/** @param {Some} some @param {Make} ask @returns {Promise<Partial<Part>>} */
-const returned = async ({ servers }, ask) =>
-  ({ told: ['Downtime ends, and they may be promoted again.'], answer: await ask('', 'Arrange', 'Arrange', { give_back: { servers } }) })
+/** @param {unknown} error */
+const isTransient = error => error instanceof Unreachable || (error instanceof Refused && [503, 504].includes(error.status))
 
 /**
- * A question about servers of one cluster or several. What one cluster refuses keeps no other one back.
- * @param {(values: Values) => Promise<Some[]>} whom @param {typeof drained} looks @param {(some: Some, values: Values, make: Make) => Promise<void>} does
+ * Repeats a request until the leader has finished it. After a change of leader, the repetition also makes the new leader resume it.
+ * @param {Method} method @param {object} request @param {(cluster: ClusterDrain) => void} [onProgress]
+ */
+async function follow(method, request, onProgress) {
+  /** @type {DrainStatus} */
+  let status = await change('Arrange', method, request)
+  let lastResponse = performance.now()
+  while (status.running) {
+    const current = status.clusters.find(cluster => cluster.state === 'running')
+    if (current) onProgress?.(current)
+    try {
+      status = await change('Arrange', method, request)
+      lastResponse = performance.now()
+    } catch (error) {
+      if (!isTransient(error) || performance.now() - lastResponse > RETRY_LIMIT_MS) throw error
+      await new Promise(resolve => setTimeout(resolve, RETRY_MS))
+    }
+  }
+  return status.clusters
+}
+
+/** Converts a refusal in a response to an error. @param {ClusterDrain['error']} refusal */
+const asError = refusal => refusal ? new Refused(refusal, 409) : undefined
+
+/** Converts the dry run of one cluster to what the dialog shows. @param {Method} method @param {ClusterDrain} cluster @returns {Part} */
+function preview(method, cluster) {
+  const name = cluster.alias || cluster.cluster
+  const error = asError(cluster.error ?? cluster.switchover_refusal)
+  if (error) return { name, told: [], error }
+  const told = [method === 'DrainServers' ? 'Drained servers are in downtime and cannot be promoted.' : 'The downtime ends, and the servers can be promoted again.']
+  if (cluster.primary && !cluster.switchover_plan) told.unshift(`${cluster.primary} is the primary: it is first switched over to a server that stays in service.`)
+  return { name, told, answer: cluster.switchover_plan ?? cluster.operation }
+}
+
+/**
+ * Returns the dry run and the action of a dialog. A cluster that fails does not stop the others.
+ * @param {Method} method @param {(values: Values) => object} request
  * @returns {Pick<Operation, 'look' | 'carry'>}
  */
-const each = (whom, looks, does) => ({
+const handlers = (method, request) => ({
   async look(values, by) {
-    const parts = (await whom(values)).map(async some => {
-      const name = some.cluster.alias || some.cluster.cluster
-      return looks(some, (_, service, method, body) => change(service, method, { ...body, validate_only: true, by })).then(part => ({ told: [], name, ...part }), error => ({ name, told: [], error }))
-    })
-    return { parts: await Promise.all(parts) }
+    const clusters = await follow(method, { ...request(values), validate_only: true, by, request_id: requestId() })
+    return { parts: clusters.map(cluster => preview(method, cluster)) }
   },
   async carry(values, { id, by, say }) {
-    const refused = [], done = []
-    for (const [at, some] of (await whom(values)).entries()) {
-      say(`At work on ${listed(some.servers)} …`)
-      try {
-        await does(some, values, (part, service, method, body) => change(service, method, { ...body, by, request_id: `${id}-${at}-${part}` }))
-        done.push(...some.servers)
-      } catch (error) {
-        refused.push(error)
-      }
-    }
-    if (refused.length && !done.length) throw refused[0]
-    return { text: [`${does === drain ? 'took out' : 'took back'} ${done.join(', ')}`, ...refused.map(error => `not done: ${/** @type {Error} */ (error).message}`)].join('; ') }
+    const [doing, did] = method === 'DrainServers' ? ['Draining', 'drained'] : ['Returning', 'returned']
+    const clusters = await follow(method, { ...request(values), by, request_id: id }, cluster => say(`${doing} ${listed(cluster.servers)} …`))
+    const errors = clusters.flatMap(cluster => asError(cluster.error) ?? [])
+    const servers = clusters.flatMap(cluster => cluster.error ? [] : cluster.servers)
+    if (errors.length && !servers.length) throw errors[0]
+    return { text: [`${did} ${servers.join(', ')}`, ...errors.map(error => `not done: ${error.message}`)].join('; ') }
   },
 })
 
-/** @param {string[]} servers */
-const these = servers => async () => {
-  const { value: cluster } = await read('Topology', 'GetCluster', { cluster: servers[0] })
-  return [{ cluster, servers }]
-}
-
 /** @param {Values} values */
-async function standing({ datacenter }) {
-  const { value } = await read('Topology', 'ListClusters', { whole: true })
-  return value.whole.map(cluster => ({ cluster, servers: cluster.members.filter(member => member.datacenter === datacenter).map(member => member.address) })).filter(({ servers }) => servers.length)
-}
+const downtime = values => ({ for_ms: parseSpan(values.for), why: values.why })
 
 /** @type {Record<string, (about: Values) => Operation>} */
 export const work = {
   drain: ({ servers, for: time = '1h', why = '' }) => ({
-    title: `Take ${listed(servers)} out`,
-    about: 'For work on it: a primary is switched over first, replicas go beside it, and it is not promoted meanwhile.',
-    confirm: 'Take it out',
+    title: `Drain ${listed(servers)}`,
+    about: 'Takes it out of service for maintenance. A primary is switched over first, its replicas are moved away, and it cannot be promoted meanwhile.',
+    confirm: 'Drain',
     fields: [FOR, WHY],
     values: { for: time, why },
-    ...each(these(servers), drained, drain),
+    ...handlers('DrainServers', values => ({ servers, ...downtime(values) })),
   }),
   return: ({ servers }) => ({
-    title: `Take ${listed(servers)} back`,
-    about: 'The work is done: replicas that were moved away from it come back.',
-    confirm: 'Take it back',
+    title: `Return ${listed(servers)} to service`,
+    about: 'Moves back the replicas that the drain moved away.',
+    confirm: 'Return to service',
     fields: [], values: {},
-    ...each(these(servers), returned, giveBack),
+    ...handlers('ReturnServers', () => ({ servers })),
   }),
   evacuate: ({ datacenter = '', for: time = '1h', why = '' }) => ({
     title: 'Evacuate a datacenter',
-    about: 'All its servers are taken out, one cluster after the other. The policy key `datacenters` says where each stands.',
-    confirm: 'Evacuate it',
+    about: 'Drains all of its servers, one cluster after the other. The policy key `datacenters` assigns servers to datacenters.',
+    confirm: 'Evacuate',
     grave: true,
     fields: [DATACENTER, FOR, WHY],
     values: { datacenter, for: time, why },
-    ...each(standing, drained, drain),
+    ...handlers('DrainServers', values => ({ datacenter: values.datacenter, ...downtime(values) })),
   }),
   refill: ({ datacenter = '' }) => ({
-    title: 'Take a datacenter back',
-    about: 'The work is done: all its servers are taken back, one cluster after the other.',
-    confirm: 'Take it back',
+    title: 'Return a datacenter to service',
+    about: 'Returns all of its servers to service, one cluster after the other.',
+    confirm: 'Return to service',
     fields: [DATACENTER],
     values: { datacenter },
-    ...each(standing, returned, giveBack),
+    ...handlers('ReturnServers', values => ({ datacenter: values.datacenter })),
   }),
 }

@@ -1,0 +1,225 @@
+//! Drains servers for maintenance and returns them to service.
+//!
+//! Both are sequences of changes that are each replicated on their own: downtimes, promotion rules, a switchover and an operation that moves replicas. The leader runs the sequence in a background task ([`tasks`]), so it finishes or is rolled back whether or not the client is still there. The client follows it by repeating its request.
+//!
+//! The task itself is not replicated. If the leader changes, the switchover or operation in progress continues under the new leader, but the remaining steps wait until the request is sent again. Until then the servers stay in downtime, which expires on its own. [`steps`] explains how a repeated request resumes.
+
+mod steps;
+mod tasks;
+
+use std::collections::BTreeSet;
+
+use tonic::Status;
+
+use self::tasks::Progress;
+use super::{
+    call::entry::denied,
+    dispatcher::{Dispatcher, found},
+    lists::LIST_MAX,
+    status::{bad_field, check_words, status_as_message},
+};
+use crate::{
+    core::{
+        plan::outage::datacenter_of,
+        replicated::{Kind, State},
+        structure::{Cluster, Member},
+    },
+    model::server::{ClusterId, ServerId},
+    proto::v1 as pb,
+};
+
+/// A validated request to drain or return servers.
+struct Request {
+    action: Action,
+    /// The key under which the log stores the request id.
+    key: String,
+    dry_run: bool,
+    by: String,
+}
+
+enum Action {
+    Drain(DrainOptions),
+    Return,
+}
+
+struct DrainOptions {
+    for_ms: u64,
+    why: String,
+    /// The waivers for the switchover.
+    waive: Vec<i32>,
+}
+
+/// The servers that a request names, either directly or by their datacenter.
+struct Selection {
+    servers: Vec<String>,
+    datacenter: String,
+    allowed_clusters: Vec<String>,
+}
+
+/// The selected servers of one cluster.
+struct Target {
+    cluster: ClusterId,
+    servers: Vec<ServerId>,
+    /// The cluster's part of the response before any work has been done.
+    initial: pb::ClusterDrain,
+}
+
+pub async fn drain_servers(
+    dispatcher: Dispatcher,
+    input: pb::DrainServersRequest,
+) -> Result<pb::DrainStatus, Status> {
+    let pb::DrainServersRequest {
+        servers,
+        datacenter,
+        allowed_clusters,
+        for_ms,
+        why,
+        waive,
+        request_id,
+        validate_only,
+        by,
+    } = input;
+    super::recovery::waivers(Kind::Switchover, &waive)?;
+    if !validate_only {
+        check_words("why", &why, "give a reason")?;
+        if for_ms == 0 {
+            return Err(bad_field("for_ms", "give the duration of the downtime"));
+        }
+    }
+    let action = Action::Drain(DrainOptions { for_ms, why, waive });
+    let request = Request { action, key: request_id, dry_run: validate_only, by };
+    start_or_follow(dispatcher, request, &Selection { servers, datacenter, allowed_clusters }).await
+}
+
+pub async fn return_servers(
+    dispatcher: Dispatcher,
+    input: pb::ReturnServersRequest,
+) -> Result<pb::DrainStatus, Status> {
+    let pb::ReturnServersRequest { servers, datacenter, allowed_clusters, request_id, validate_only, by } =
+        input;
+    let request = Request { action: Action::Return, key: request_id, dry_run: validate_only, by };
+    start_or_follow(dispatcher, request, &Selection { servers, datacenter, allowed_clusters }).await
+}
+
+/// Returns the status of the request's task, and first starts the task if this node has none for the request.
+async fn start_or_follow(
+    dispatcher: Dispatcher,
+    request: Request,
+    selection: &Selection,
+) -> Result<pb::DrainStatus, Status> {
+    let id = tasks::TaskId {
+        node: dispatcher.backend.node_id(),
+        key: request.key.clone(),
+        dry_run: request.dry_run,
+    };
+    let start = || {
+        let targets = dispatcher.look(|state| selection.resolve(state))?;
+        let progress = Progress::new(targets.iter().map(|target| target.initial.clone()).collect());
+        Ok((progress.clone(), run(dispatcher.clone(), request, targets, progress)))
+    };
+    tasks::follow(id, start).await
+}
+
+/// Handles the clusters one after the other. A cluster that fails does not stop the others. An error means that this node has lost its leadership or its quorum.
+async fn run(
+    dispatcher: Dispatcher,
+    request: Request,
+    targets: Vec<Target>,
+    progress: Progress,
+) -> Result<(), Status> {
+    for (index, target) in targets.iter().enumerate().filter(|(_, target)| target.initial.error.is_none()) {
+        let run = steps::ClusterRun {
+            dispatcher: &dispatcher,
+            request: &request,
+            target,
+            progress: &progress,
+            index,
+        };
+        progress.update(index, |cluster| cluster.state = "running".into());
+        match run.execute().await {
+            Ok(()) => {
+                let state = if request.dry_run { "planned" } else { "done" };
+                progress.update(index, |cluster| cluster.state = state.into());
+            }
+            Err(error) if steps::is_interruption(&error) => return Err(error),
+            Err(error) => progress.update(index, |cluster| fail(cluster, &error)),
+        }
+    }
+    Ok(())
+}
+
+fn fail(cluster: &mut pb::ClusterDrain, error: &Status) {
+    cluster.state = "failed".into();
+    cluster.error = Some(status_as_message(error));
+}
+
+impl Selection {
+    fn resolve(&self, state: &State) -> Result<Vec<Target>, Status> {
+        match (self.servers.len(), self.datacenter.is_empty()) {
+            (0, false) => Ok(self.in_datacenter(state)),
+            (0, true) | (_, false) => Err(bad_field("servers", "give either servers or a datacenter")),
+            (count, true) if count > LIST_MAX as usize => {
+                Err(bad_field("servers", format!("must list at most {LIST_MAX} servers")))
+            }
+            (_, true) => Ok(vec![self.named(state)?]),
+        }
+    }
+
+    fn named(&self, state: &State) -> Result<Target, Status> {
+        let (cluster, _) = found(state.find_server(&self.servers[0]))?;
+        let (mut members, mut listed) = (Vec::new(), BTreeSet::new());
+        for name in &self.servers {
+            let (other, member) = found(state.find_server(name))?;
+            if other.id != cluster.id {
+                let why = format!("{} belongs to another cluster ({})", member.address, other.name());
+                return Err(bad_field("servers", why));
+            }
+            if listed.insert(&member.server) {
+                members.push(member);
+            }
+        }
+        Ok(Target::new(cluster, &members))
+    }
+
+    /// Returns the clusters that have servers in the datacenter, in the order of the cluster list.
+    fn in_datacenter(&self, state: &State) -> Vec<Target> {
+        let is_selected = |member: &&Member| datacenter_of(state, member).as_ref() == Some(&self.datacenter);
+        let mut clusters: Vec<&Cluster> = state.clusters.values().collect();
+        clusters.sort_by_key(|cluster| (cluster.alias.is_none(), cluster.name()));
+        let mut targets = Vec::new();
+        for cluster in clusters {
+            let mut members: Vec<&Member> = cluster.members.values().filter(is_selected).collect();
+            if members.is_empty() {
+                continue;
+            }
+            members.sort_by_key(|member| {
+                (cluster.primary.as_ref() != Some(&member.server), member.address.to_string())
+            });
+            let mut target = Target::new(cluster, &members);
+            if !self.allowed_clusters.is_empty() && !self.allowed_clusters.contains(&cluster.id.0) {
+                fail(
+                    &mut target.initial,
+                    &denied(format!("the caller may not change cluster {}", cluster.name())),
+                );
+            }
+            targets.push(target);
+        }
+        targets
+    }
+}
+
+impl Target {
+    fn new(cluster: &Cluster, members: &[&Member]) -> Self {
+        Self {
+            cluster: cluster.id.clone(),
+            servers: members.iter().map(|member| member.server.clone()).collect(),
+            initial: pb::ClusterDrain {
+                cluster: cluster.id.0.clone(),
+                alias: cluster.alias.clone().unwrap_or_default(),
+                servers: members.iter().map(|member| member.address.to_string()).collect(),
+                state: "waiting".into(),
+                ..Default::default()
+            },
+        }
+    }
+}
