@@ -1,8 +1,9 @@
 //! The `Nodes` service: the status and membership of the Raft group.
 
-use std::{pin::Pin, str::FromStr};
+use std::{pin::Pin, str::FromStr, time::Duration};
 
 use futures::{Stream, StreamExt};
+use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -12,12 +13,15 @@ use super::{
     status::bad_field,
 };
 use crate::{
+    core::replicated::{Change, EventKind},
     model::address::Address,
     proto::v1::{self as pb, nodes_client::NodesClient, nodes_server},
 };
 
 /// The maximum number of voters in a new group.
 const FIRST_NODES_MAX: usize = 7;
+/// How long `init` tries to record the new group in the audit log.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Nodes {
     pub dispatcher: Dispatcher,
@@ -72,9 +76,24 @@ async fn init(dispatcher: Dispatcher, input: pb::InitRequest) -> Result<pb::Init
         }
         nodes.push((id, address));
     }
+    let members: Vec<String> = nodes.iter().map(|(id, address)| format!("{id}={address}")).collect();
     let made = dispatcher.backend.init_group(nodes).await?;
+    audit_init(&dispatcher, &members, &input.by).await;
     // The nodes are echoed from the request, because this node may not have applied the first membership yet.
     Ok(pb::InitResponse { group: made.group, nodes: input.nodes })
+}
+
+/// Records the creation of the group as soon as it has a leader. The group exists in any case, so a failure is only logged.
+async fn audit_init(dispatcher: &Dispatcher, members: &[String], by: &str) {
+    let text = format!("the group was created with the nodes {}", members.join(", "));
+    let note = Change::Note { kind: EventKind::Group, cluster: None, server: None, text };
+    let record = async {
+        dispatcher.backend.leader().wait_for(Option::is_some).await.ok()?;
+        dispatcher.backend.submit(note, by, None).await.ok()
+    };
+    if !matches!(timeout(AUDIT_TIMEOUT, record).await, Ok(Some(_))) {
+        tracing::warn!(by, "could not record the creation of the group in the audit log");
+    }
 }
 
 async fn status(dispatcher: Dispatcher, _input: pb::StatusRequest) -> Result<pb::GroupStatus, Status> {

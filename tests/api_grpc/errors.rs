@@ -159,14 +159,21 @@ async fn wrong_input_names_its_field() {
             "drain_policy",
             "`next_candidate`",
         ),
-        (nodes.init(pb::InitRequest { nodes: vec![] }).await.map(|_| ()), "nodes", "name 1 to 7"),
         (
-            nodes.init(pb::InitRequest { nodes: vec![node(1, "a:1"), node(1, "b:1")] }).await.map(|_| ()),
+            nodes.init(pb::InitRequest { nodes: vec![], ..Default::default() }).await.map(|_| ()),
+            "nodes",
+            "name 1 to 7",
+        ),
+        (
+            nodes
+                .init(pb::InitRequest { nodes: vec![node(1, "a:1"), node(1, "b:1")], ..Default::default() })
+                .await
+                .map(|_| ()),
             "nodes",
             "node 1 is named twice",
         ),
         (
-            nodes.init(pb::InitRequest { nodes: vec![node(1, "a")] }).await.map(|_| ()),
+            nodes.init(pb::InitRequest { nodes: vec![node(1, "a")], ..Default::default() }).await.map(|_| ()),
             "node.address",
             "no port",
         ),
@@ -234,7 +241,7 @@ async fn failures_of_servers_and_of_the_group_are_told_apart() {
     let why = "node 1 already belongs to an initialised group; nothing was changed".to_owned();
     fake.fail_next(Failure::Group { trouble: GroupTrouble::AlreadyInitialised, why });
     let one = pb::NodeAddress { id: 1, address: "a:1".into() };
-    let error = nodes.init(pb::InitRequest { nodes: vec![one] }).await.unwrap_err();
+    let error = nodes.init(pb::InitRequest { nodes: vec![one], ..Default::default() }).await.unwrap_err();
     assert_eq!((error.code(), reason(&error).as_str()), (Code::AlreadyExists, "ALREADY_INITIALISED"));
     let error = nodes.remove(pb::RemoveNodeRequest { id: 9, by: String::new() }).await.unwrap_err();
     assert_eq!((error.code(), error.message()), (Code::NotFound, "there is no node 9"));
