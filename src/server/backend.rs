@@ -131,6 +131,11 @@ impl Backend for NodeBackend {
         self.raft.read(|state| reader(state));
     }
 
+    fn log_now_ms(&self) -> Option<u64> {
+        let term = self.raft.leadership().borrow().term;
+        self.tools.group.log_now_ms(term)
+    }
+
     fn applied(&self) -> watch::Receiver<u64> {
         self.raft.applied()
     }
