@@ -285,9 +285,9 @@ mod tests {
             let found: BTreeSet<&str> = found.into_iter().collect();
             assert_eq!(found, row.places.iter().copied().collect(), "{}", row.name);
             assert_eq!(
-                ways.matches(&format!("{} needs exactly one entry in the chaos harness", row.name)).count(),
+                ways.matches(&format!("\"{}\"", row.name)).count(),
                 1,
-                "{}: the ways",
+                "{} needs exactly one entry in the chaos harness",
                 row.name
             );
         }
@@ -314,9 +314,9 @@ mod tests {
 
     #[test]
     fn an_unknown_name_gets_suggestions() {
-        let unknown = Mistake::named("the name is misspelled").expect_err("there is none");
+        let unknown = Mistake::named("drain-skiped").expect_err("the name is misspelled");
         assert_eq!(unknown.to_string(), "unknown mutant `drain-skiped`; did you mean drain-skipped?");
-        let unknown = Mistake::named("the name is incomplete").expect_err("there is none");
+        let unknown = Mistake::named("block").expect_err("the name is incomplete");
         assert!(unknown.near.contains(&"block-too-short".to_owned()), "{unknown}");
     }
 }
