@@ -87,8 +87,7 @@ fn an_unknown_mariadb_domain_does_not_count_as_lost() {
 fn a_primary_that_lost_all_its_own_transactions_stays_read_only() {
     let of = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
     let now = ServerFacts { read_only: true, executed: of("0-2-65"), ..samples::facts(Flavor::MariaDb, 1) };
-    let why =
-        unfit_to_open(&now, &of("it would reuse GTIDs 66 to 71")).expect("it would give 66 to 71 away twice");
+    let why = unfit_to_open(&now, &of("0-2-65,0-1-71")).expect("it would reuse GTIDs 66 to 71");
     assert!(why.contains("missing: 0-1-71"), "{why}");
-    assert_eq!(unfit_to_open(&now, &of("restored to a later position")), None, "begun anew behind it");
+    assert_eq!(unfit_to_open(&now, &of("0-2-65,0-1-60")), None, "restored to a later position");
 }

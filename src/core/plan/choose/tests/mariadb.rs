@@ -25,11 +25,7 @@ fn a_mariadb_replica_has_everything_before_its_received_position() {
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(3));
     assert!(decision.lost.is_empty(), "{}", decision.lost);
-    assert_eq!(
-        decision.must_hold.to_string(),
-        "only what its own facts can confirm",
-        "what its own facts can show"
-    );
+    assert_eq!(decision.must_hold.to_string(), "0-1-121,0-2-113", "only what its own facts can confirm");
     // Seed 9204433: a watermark at the implied position must not make the acker look as if it had lost
     // transactions.
     case.sets.marks.get_mut(&id(3)).unwrap().held = maria("0-2-114");
@@ -45,11 +41,7 @@ fn a_mariadb_replica_has_everything_before_its_received_position() {
     let channel = case.channel(3);
     (channel.source, channel.source_server_id) = (Address::new("db9", 3306), Some(9));
     let lost = case.decide().unwrap().lost;
-    assert_eq!(
-        lost.to_string(),
-        "another source's history is unknown",
-        "of another source's history nothing is known"
-    );
+    assert_eq!(lost.to_string(), "0-2-114", "another source's history is unknown");
 }
 
 /// A replica with a diverged history (its receiver stopped with error 1236) has received none of the old
