@@ -95,7 +95,7 @@ fn another_nodes_watermark_counts_after_a_leader_restart() {
     assert!(world.run(false));
     let decision = world.recovery().decision.as_ref().unwrap();
     let passed = decision.considered.iter().find(|c| c.server == id(2)).unwrap();
-    assert!(!passed.chosen && passed.why.contains(":11-12 before"), "{}", passed.why);
+    assert!(!passed.chosen && passed.why.contains(&format!("had before ({OLD}:11-12)")), "{}", passed.why);
 }
 
 #[test]
@@ -104,7 +104,11 @@ fn acker_below_its_watermark_cancels_the_failover() {
     told_meanwhile(&mut world, 2, &format!("{OLD}:1-12"));
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
-    assert!(world.recovery().reason.contains("before and does not now"), "{}", world.recovery().reason);
+    assert!(
+        world.recovery().reason.contains("lost transactions that it had before"),
+        "{}",
+        world.recovery().reason
+    );
     assert!(world.trace.iter().all(|t| !t.starts_with("make_writable")));
 }
 
@@ -123,7 +127,7 @@ fn semi_sync_failover_is_rolled_back_if_too_many_ackers_are_unreachable() {
     world.ends.insert(("stop_receiver", id(3)), unknown);
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
-    assert!(world.recovery().reason.contains("not reached"), "{}", world.recovery().reason);
+    assert!(world.recovery().reason.contains("db3:3306: unreachable"), "{}", world.recovery().reason);
     assert!(world.trace.iter().all(|t| !t.starts_with("make_writable")));
     assert!(world.trace.contains(&"start_receiver db2".to_owned()));
     assert!(

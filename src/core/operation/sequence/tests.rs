@@ -255,7 +255,7 @@ fn a_broken_replica_of_mariadb_keeps_its_receiver() {
         (3, _) => fails(true),
         _ => says(ServerFacts { executed: received.clone(), ..samples::facts(Flavor::MariaDb, n) }),
     });
-    assert!(trace[0].starts_with("failed: its applier is broken"), "{trace:?}");
+    assert!(trace[0].starts_with("failed: its SQL thread has failed"), "{trace:?}");
 }
 
 #[test]

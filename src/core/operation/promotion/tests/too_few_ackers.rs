@@ -31,7 +31,7 @@ fn candidate_is_promoted_without_semi_sync_and_an_alert_is_raised() {
         let durability = &world.state.clusters[&ClusterId("c".into())].durability;
         assert!(matches!(durability, Durability::Unprotected { .. }), "{durability}");
         let why = decision.unprotected.as_ref().unwrap();
-        assert!(why.contains("waited for 1") && why.contains("0 ackers"), "{why}");
+        assert!(why.contains("need 1") && why.contains("only 0 semi-sync replicas"), "{why}");
         let alerts: Vec<&str> = world
             .state
             .audit
@@ -50,7 +50,7 @@ fn refuse_policy_rolls_the_failover_back() {
     assert!(world.run(false));
     let recovery = world.recovery();
     assert_eq!(recovery.ending, Some(Ending::Cancelled));
-    assert!(recovery.reason.contains("0 ackers are left"), "{}", recovery.reason);
+    assert!(recovery.reason.contains("only 0 semi-sync replicas"), "{}", recovery.reason);
     assert!(world.trace.iter().all(|t| !t.starts_with("make_writable")));
     assert!(world.trace.contains(&"start_receiver db2".to_owned()));
 }
