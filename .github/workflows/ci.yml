@@ -1,0 +1,39 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    container:
+      # The tests unpack Debian 12's database packages.
+      image: rust:1.95-bookworm
+      # The chaos scenarios create network namespaces and nftables rules.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Install the linters and Node.js
+        run: |
+          rustup component add clippy rustfmt
+          apt-get update -qq
+          apt-get install -y -qq --no-install-recommends nodejs npm
+      - name: Lint, build and test
+        run: .ci/run
+
+  dependencies:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - name: Check licences, sources and advisories
+        uses: EmbarkStudios/cargo-deny-action@v2
