@@ -351,15 +351,19 @@ pub fn found<T>(result: Result<T, Refusal>) -> Result<T, Status> {
 
 /// Resolves a name that may refer to a server or to a whole cluster.
 ///
-/// An alias takes precedence over a host of the same name. A host name never stands for its cluster, even if several servers of that cluster run on the host.
+/// A server id or HOST:PORT comes first, then a cluster id or alias, and a host name without a port last. A
+/// host name never stands for its cluster, even if several servers of that cluster run on the host.
 pub fn find_target<'a>(state: &'a State, name: &str) -> Result<(&'a Cluster, Option<&'a Member>), Refusal> {
-    if let Some(cluster) = state.clusters.values().find(|cluster| cluster.alias.as_deref() == Some(name)) {
-        return Ok((cluster, None));
+    let is_named = |cluster: &&Cluster| cluster.id.0 == name || cluster.alias.as_deref() == Some(name);
+    match (state.find_server(name), state.clusters.values().find(is_named)) {
+        (Ok((cluster, member)), named)
+            if named.is_none() || member.server.0 == name || name.contains(':') =>
+        {
+            Ok((cluster, Some(member)))
+        }
+        (_, Some(cluster)) => Ok((cluster, None)),
+        (server, None) => {
+            state.find_cluster(name).and(server).map(|(cluster, member)| (cluster, Some(member)))
+        }
     }
-    let not_a_server = match state.find_server(name) {
-        Ok((cluster, member)) => return Ok((cluster, Some(member))),
-        Err(refusal) => refusal,
-    };
-    let cluster = state.find_cluster(name)?;
-    if cluster.id.0 == name { Ok((cluster, None)) } else { Err(not_a_server) }
 }
