@@ -1,14 +1,15 @@
-//! What happens next in the world: by time, and then by when it was asked for. Most of it is due within a
-//! quarter of a second: that lies in a ring of one place a millisecond, and nothing is compared or moved.
+//! The simulation's event queue, ordered by due time and then by insertion. Most events are due within a
+//! quarter of a second, so they go into a timer wheel with one slot per millisecond, which needs no
+//! comparisons or moves.
 
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque},
 };
 
-/// Milliseconds that the ring holds.
+/// Time span of the timer wheel.
 const RING_MS: u64 = 256;
-/// Places a word of the map tells of.
+/// Number of slots per word of the occupancy bitmap.
 const WORD: u64 = u64::BITS as u64;
 
 struct Far<T> {
@@ -34,14 +35,14 @@ impl<T> Ord for Far<T> {
     }
 }
 
-/// What is to come.
+/// A queue of future events.
 pub struct Agenda<T> {
-    /// The ring begins here; nothing is due earlier.
+    /// Start time of the wheel. No event is due earlier.
     from: u64,
     ring: Vec<VecDeque<T>>,
-    /// A bit for each place that holds something.
+    /// One bit for each non-empty slot.
     map: [u64; (RING_MS / WORD) as usize],
-    /// What is due behind the ring.
+    /// Events that are due after the end of the wheel.
     far: BinaryHeap<Reverse<Far<T>>>,
     order: u64,
 }
@@ -54,7 +55,7 @@ impl<T> Default for Agenda<T> {
 }
 
 impl<T> Agenda<T> {
-    /// Puts something in, at `at` or, if that is past, at the present.
+    /// Schedules an event at `at`, or now if `at` is in the past.
     pub fn push(&mut self, at: u64, what: T) {
         let at = at.max(self.from);
         if at - self.from < RING_MS {
@@ -65,12 +66,12 @@ impl<T> Agenda<T> {
     }
 
     fn put(&mut self, at: u64, what: T) {
-        let place = at % RING_MS;
-        self.ring[place as usize].push_back(what);
-        self.map[(place / WORD) as usize] |= 1 << (place % WORD);
+        let slot = at % RING_MS;
+        self.ring[slot as usize].push_back(what);
+        self.map[(slot / WORD) as usize] |= 1 << (slot % WORD);
     }
 
-    /// When the next is due.
+    /// Returns when the next event is due.
     pub fn next(&self) -> Option<u64> {
         self.first_in_ring().or_else(|| self.far.peek().map(|Reverse(far)| far.at))
     }
@@ -78,7 +79,8 @@ impl<T> Agenda<T> {
     fn first_in_ring(&self) -> Option<u64> {
         let begin = self.from % RING_MS;
         let words = RING_MS / WORD;
-        // The first word is looked at twice: behind the beginning, and in the end before it.
+        // The first word is scanned twice: first its bits from the start slot on, and finally the bits before
+        // it.
         (0..=words).find_map(|step| {
             let word = (begin / WORD + step) % words;
             let behind = u64::MAX << (begin % WORD);
@@ -87,27 +89,28 @@ impl<T> Agenda<T> {
                 _ if step == words => self.map[word as usize] & !behind,
                 _ => self.map[word as usize],
             };
-            let place = word * WORD + u64::from(bits.trailing_zeros());
-            (bits != 0).then(|| self.from + (place + RING_MS - begin) % RING_MS)
+            let slot = word * WORD + u64::from(bits.trailing_zeros());
+            (bits != 0).then(|| self.from + (slot + RING_MS - begin) % RING_MS)
         })
     }
 
-    /// Takes the next that is due at `now` or before it.
+    /// Removes and returns the next event that is due at or before `now`.
     pub fn take_due(&mut self, now: u64) -> Option<T> {
         if self.from < now {
             let next = self.next().filter(|next| *next <= now);
             self.go_on_to(next.unwrap_or(now));
         }
-        let place = self.from % RING_MS;
-        let due = &mut self.ring[place as usize];
+        let slot = self.from % RING_MS;
+        let due = &mut self.ring[slot as usize];
         let what = due.pop_front();
         if due.is_empty() {
-            self.map[(place / WORD) as usize] &= !(1 << (place % WORD));
+            self.map[(slot / WORD) as usize] &= !(1 << (slot % WORD));
         }
         what
     }
 
-    /// The ring begins at `at`: what lay behind it and lies in it now comes before whatever is asked for from now on.
+    /// Advances the wheel to `at`. Distant events that now fit move into it, ahead of any event scheduled
+    /// later.
     fn go_on_to(&mut self, at: u64) {
         self.from = self.from.max(at);
         while self.far.peek().is_some_and(|Reverse(far)| far.at - self.from < RING_MS) {

@@ -1,5 +1,5 @@
-//! One seed in a process of its own. Tier B needs that: what tokio and std do at random is the same only from the start
-//! of a process (`chance`).
+//! Runs one seed in a child process. Tier B needs this, because the randomness in tokio and std is
+//! reproducible only from the start of a process (see the `chance` crate).
 
 use std::{
     io::Write as _,
@@ -12,15 +12,15 @@ use super::{
     world::POISON,
 };
 
-/// Panics of tasks, which only end these.
+/// Messages of task panics. Such a panic ends only its task, so it would otherwise go unnoticed.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// An assertion of openraft's that only builds with debug assertions have: a cursor that nothing reads goes back when a
-/// follower is given a snapshot that ends before what it holds and has not applied (docs/testing.md). The node stops; one
-/// of a release goes on.
+/// Identifies a debug assertion in openraft: an unused cursor moves backwards when a follower receives a
+/// snapshot that ends before its unapplied entries (docs/testing.md). A debug build stops the node; a release
+/// build continues.
 const OF_DEBUG_BUILDS: [&str; 2] = ["raft_state/io_state/io_progress.rs", "expect submitted:"];
 
-/// Runs it in a process of its own.
+/// Runs a seed in a child process and returns its report. `keep` retains the timeline.
 pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
     let failed = |what: String| Report {
         seed,
@@ -35,13 +35,13 @@ pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
     }
     let output = match command.stdin(Stdio::null()).stderr(Stdio::inherit()).output() {
         Ok(output) => output,
-        Err(error) => return failed(format!("the process of seed {seed} does not start: {error}")),
+        Err(error) => return failed(format!("cannot start the process for seed {seed}: {error}")),
     };
     rmp_serde::from_slice(&output.stdout)
-        .unwrap_or_else(|error| failed(format!("its process ended with {}: {error}", output.status)))
+        .unwrap_or_else(|error| failed(format!("the seed's process exited with {}: {error}", output.status)))
 }
 
-/// Whether the newest panic is one that a release would not know.
+/// Returns whether the latest panic can occur only in a debug build.
 pub fn only_in_debug_builds() -> bool {
     PANICS.lock().expect(POISON).last().is_some_and(|what| is_of_debug_builds(what))
 }
@@ -50,10 +50,10 @@ fn is_of_debug_builds(panic: &str) -> bool {
     OF_DEBUG_BUILDS.iter().all(|words| panic.contains(words))
 }
 
-/// The other end of it.
+/// Runs the seed inside the child process and writes the report to standard output.
 pub fn tell(sort: Sort, seed: u64, keep: bool) -> ExitCode {
     std::panic::set_hook(Box::new(|panic| PANICS.lock().expect(POISON).push(panic.to_string())));
-    // So that the crate is linked.
+    // Forces the crate to be linked.
     let _ = chance::drawn();
     let scenario = generate::scenario(sort, seed);
     let mut report = batch::guarded(seed, &scenario, keep);
@@ -63,7 +63,7 @@ pub fn tell(sort: Sort, seed: u64, keep: bool) -> ExitCode {
     let more: Vec<Violation> = panics.iter().filter(|what| !is_of_debug_builds(what)).map(of_task).collect();
     report.violations.extend(more);
     if LEFT_ITS_THREAD.load(Relaxed) {
-        let what = "a second thread was started: this history may not come out the same again".into();
+        let what = "a second thread was started, so this run may not be reproducible".into();
         report.violations.push(Violation { at: report.simulated_ms, check: "the rig works".into(), what });
     }
     let bytes = rmp_serde::to_vec_named(&report).expect("a report can be written");

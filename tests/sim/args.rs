@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line parsing.
 
 use std::{ops::Range, thread::available_parallelism, time::Duration};
 
@@ -7,82 +7,73 @@ use super::{
     scenario::{Kind, Sort},
 };
 
-/// How it is called.
 pub const USAGE: &str = "usage: sim [--tier a|b] [--kind storm|observers|flap] --seeds A..B [--jobs N] | --seed S [--verbose]\n\
 or: sim --hunt [--tier a|b] [--kind storm|observers|flap] --seeds A..B [--all] [--jobs N] | --mistakes\n\
-without arguments: a batch of each tier, which end after some 40 s";
-/// What `cargo test` runs: of each tier, from which seed on, and for how long. The first of tier B is one that is played
-/// twice and compared.
+without arguments: a batch of each tier, about 40 s in total";
+/// The batches that `cargo test` runs: tier, first seed and time limit. Tier B starts with a seed that is run
+/// twice to check determinism.
 const BOUNDS: [(Tier, u64, Duration); 2] =
     [(Tier::A, 1, Duration::from_secs(20)), (Tier::B, 23, Duration::from_secs(20))];
-/// At once, there.
+/// Maximum number of threads for the default batches.
 const JOBS_MAX: usize = 4;
-/// How a batch of tier B calls the process of one seed.
+/// The flag with which a tier B batch starts the child process for one seed.
 pub const TELL: &str = "--tell";
-/// Seeds of those batches, at most.
+/// Maximum number of seeds in a default batch.
 const BOUND_SEEDS: u64 = 20_000;
 
-/// What is wished for.
+/// The mode selected on the command line.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Wish {
     /// Batches, one after another.
     Batches(Vec<Batch>),
     /// One seed.
     One {
-        /// Of which sort.
         sort: Sort,
-        /// Which.
         seed: u64,
-        /// With all that happened.
+        /// Print the whole timeline.
         verbose: bool,
     },
-    /// Seeds until a check fails.
+    /// Seeds are run until a check fails.
     Hunt(Hunt),
-    /// A list of the planted mistakes.
+    /// A list of the mutants.
     Mistakes,
-    /// One seed of tier B, its report for the process that asked, on standard output.
+    /// One tier B seed, whose report is written to standard output for the parent process.
     Told {
-        /// Of which sort.
         sort: Sort,
-        /// Which.
         seed: u64,
-        /// With all that happened.
+        /// Include the timeline in the report.
         keep: bool,
     },
-    /// The test harness' own question for a list.
+    /// `--list`, as sent by test runners. There are no tests to list.
     Nothing,
 }
 
-/// Seeds until a check fails.
+/// A search for a seed that fails a check.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Hunt {
-    /// Of which sort.
     pub sort: Sort,
-    /// Which.
     pub seeds: Range<u64>,
-    /// All of them, whatever fails.
+    /// Run all seeds instead of stopping at the first failure.
     pub all: bool,
-    /// At once.
+    /// Number of threads.
     pub jobs: usize,
 }
 
-/// Many seeds.
+/// A range of seeds to run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// Of which sort.
     pub sort: Sort,
-    /// Which.
     pub seeds: Range<u64>,
-    /// At once.
+    /// Number of threads.
     pub jobs: usize,
-    /// No seed but the first begins later than this.
+    /// Time limit after which no further seed is started. The first seed always runs.
     pub bound: Option<Duration>,
 }
 
-/// Reads it.
+/// Parses the command-line arguments.
 pub fn parse(args: impl Iterator<Item = String>) -> Result<Wish, String> {
     let (mut tier, mut kind, mut seeds, mut jobs, mut seed) = (None, None, None, None, None);
-    let (mut verbose, mut told, mut hunt, mut all) = (false, false, false, false);
+    let (mut verbose, mut is_child, mut hunt, mut all) = (false, false, false, false);
     let mut args = args;
     while let Some(arg) = args.next() {
         let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
@@ -90,11 +81,11 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Wish, String> {
             "--tier" => match value()?.as_str() {
                 "a" => tier = Some(Tier::A),
                 "b" => tier = Some(Tier::B),
-                other => return Err(format!("there is no tier {other}")),
+                other => return Err(format!("unknown tier {other}")),
             },
             "--kind" => {
                 let name = value()?;
-                kind = Some(Kind::named(&name).ok_or_else(|| format!("there is no kind {name}"))?);
+                kind = Some(Kind::named(&name).ok_or_else(|| format!("unknown kind {name}"))?);
             }
             "--seeds" => seeds = Some(range(&value()?)?),
             "--jobs" => jobs = Some(value()?.parse().map_err(|_| "--jobs needs a number".to_owned())?),
@@ -103,12 +94,12 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Wish, String> {
             "--hunt" => hunt = true,
             "--all" => all = true,
             "--mistakes" => return Ok(Wish::Mistakes),
-            TELL => told = true,
+            TELL => is_child = true,
             "--list" => return Ok(Wish::Nothing),
-            // What `cargo test` hands to every target.
+            // `cargo test` passes these to every test target.
             "--quiet" | "-q" | "--nocapture" | "--include-ignored" => {}
             other if other.starts_with("--test-threads") || other.starts_with("--format") => {}
-            other => return Err(format!("what is {other}?")),
+            other => return Err(format!("unknown argument {other}")),
         }
     }
     let sort = Sort { tier: tier.unwrap_or_default(), kind };
@@ -117,7 +108,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Wish, String> {
         return Ok(Wish::Hunt(Hunt { sort, seeds, all, jobs: jobs.unwrap_or(1) }));
     }
     Ok(match (seed, seeds) {
-        (Some(seed), _) if told => Wish::Told { sort, seed, keep: verbose },
+        (Some(seed), _) if is_child => Wish::Told { sort, seed, keep: verbose },
         (Some(seed), _) => Wish::One { sort, seed, verbose },
         (None, Some(seeds)) => {
             Wish::Batches(vec![Batch { sort, seeds, jobs: jobs.unwrap_or(1), bound: None }])
@@ -135,7 +126,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Wish, String> {
 }
 
 fn range(text: &str) -> Result<Range<u64>, String> {
-    let wrong = || format!("{text} is no range of seeds: write A..B");
+    let wrong = || format!("{text} is not a range of seeds: write A..B");
     let (from, to) = text.split_once("..").ok_or_else(wrong)?;
     let number = |text: &str| text.replace('_', "").parse().map_err(|_| wrong());
     let range = number(from)?..number(to)?;

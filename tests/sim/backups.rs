@@ -1,5 +1,5 @@
-//! Backups hold their locks on replicas while the primary dies, or while somebody switches over. Drawn by a generator of their own:
-//! the seeds that get none mean what they meant without this file, and those of bare stories get none.
+//! Faults in which backups hold locks on replicas during a failover or a switchover. They use a separate
+//! random stream, so that seeds without backups are unaffected. Bare regression seeds get none.
 
 use super::{
     fault::{Fault, Planned, Point, When, Who},
@@ -9,20 +9,20 @@ use super::{
     stories::is_bare,
 };
 
-/// In how many storms in a hundred backups run.
+/// Percentage of storm scenarios that include backups.
 const STORMS_PERCENT: u64 = 15;
 
-/// What is added to a run.
+/// Returns the backup faults to add to a scenario.
 pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     let mut rng = Rng::new(seed, "backups");
     let rng = &mut rng;
-    let told = is_bare(seed);
-    if told || scenario.kind != Kind::Storm || !rng.chance(STORMS_PERCENT) {
+    let is_bare_seed = is_bare(seed);
+    if is_bare_seed || scenario.kind != Kind::Storm || !rng.chance(STORMS_PERCENT) {
         return Vec::new();
     }
     let replicas = scenario.servers.len() - 1;
     let at = rng.range(8_000, 45_000);
-    // On one of them, or on all: then the first that is free is to lead.
+    // Lock one replica or all of them. If all are locked, the first to be released should be promoted.
     let locked: Vec<usize> = match rng.chance(60) {
         true => vec![rng.range(0, replicas as u64) as usize],
         false => (0..replicas).collect(),
@@ -34,7 +34,7 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     faults
 }
 
-/// Before the primary dies, or when the candidate was already chosen.
+/// Plans a backup that starts either before the primary dies or after the candidate has been chosen.
 fn backup(at: u64, replica: usize, rng: &mut Rng) -> Planned {
     let lock = *rng.pick(&[BackupLock::Writes, BackupLock::Writes, BackupLock::Instance]);
     let when = match rng.chance(70) {

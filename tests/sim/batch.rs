@@ -1,4 +1,4 @@
-//! Many seeds, one after another, over as many threads as asked for; and what came of them.
+//! Runs many seeds on the requested number of threads and summarizes the results.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,11 +24,11 @@ use super::{
     world::POISON,
 };
 
-/// A seed counts only with so many faults that met something.
+/// Minimum number of effective faults for a seed to be counted.
 const FAULTS_MIN: usize = 3;
-/// Violations shown in full; all are counted.
+/// Number of violations that are printed with their timeline. All are counted.
 const SHOWN: usize = 3;
-/// What a panic is called where a check would be.
+/// The check name under which a panic is reported.
 pub const PANIC: &str = "no panic";
 
 #[derive(Default)]
@@ -43,7 +43,7 @@ struct Sum {
     undetermined: Vec<u64>,
 }
 
-/// One seed.
+/// Runs one seed and prints its result.
 pub fn one(sort: Sort, seed: u64, verbose: bool) -> ExitCode {
     let began = Instant::now();
     let scenario = generate::scenario(sort, seed);
@@ -74,37 +74,37 @@ pub fn one(sort: Sort, seed: u64, verbose: bool) -> ExitCode {
     if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(1) }
 }
 
-/// Batches, one after another.
+/// Runs the batches one after another.
 pub fn all(batches: Vec<Batch>) -> ExitCode {
-    let mut worst = true;
+    let mut all_passed = true;
     for batch in batches {
-        worst &= run(batch);
+        all_passed &= run(batch);
     }
-    if worst { ExitCode::SUCCESS } else { ExitCode::from(1) }
+    if all_passed { ExitCode::SUCCESS } else { ExitCode::from(1) }
 }
 
-/// Many; whether no promise was broken.
+/// Runs a batch and returns whether it passed.
 fn run(batch: Batch) -> bool {
     let Batch { sort, seeds, jobs, bound } = batch;
     let began = Instant::now();
-    // What was found before comes first.
+    // Regression seeds run first.
     let stories = if sort.kind.is_none() { stories(sort.tier) } else { Vec::new() };
     let (next_story, next) = (AtomicUsize::new(0), AtomicU64::new(seeds.start));
     let sum = Mutex::new(Sum::default());
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
-                while let Some((seed, story)) = stories.get(next_story.fetch_add(1, Relaxed)) {
+                while let Some((seed, description)) = stories.get(next_story.fetch_add(1, Relaxed)) {
                     let report = play(sort, *seed, false);
                     if !report.violations.is_empty() {
-                        println!("again: {story}");
+                        println!("again: {description}");
                     }
                     take(sort, &mut sum.lock().expect(POISON), report, true);
                 }
                 loop {
                     let seed = next.fetch_add(1, Relaxed);
                     let late = bound.is_some_and(|bound| began.elapsed() >= bound);
-                    // The first is played however slow the machine is.
+                    // The first seed always runs, however slow the machine is.
                     if seed >= seeds.end || late && seed != seeds.start {
                         return;
                     }
@@ -117,7 +117,8 @@ fn run(batch: Batch) -> bool {
     summary(sort, &sum.into_inner().expect(POISON), began.elapsed(), jobs)
 }
 
-/// A seed's report, and whether it came out the same where it was played twice.
+/// Runs a seed, twice if it is due for the determinism check. Returns the report and whether the timelines
+/// were equal.
 fn maybe_twice(sort: Sort, seed: u64) -> (Report, bool) {
     let twice = seed.is_multiple_of(twice_every(sort.tier));
     let report = play(sort, seed, twice);
@@ -125,7 +126,7 @@ fn maybe_twice(sort: Sort, seed: u64) -> (Report, bool) {
     (report, same)
 }
 
-/// One seed of that sort.
+/// Runs one seed. `keep` retains the timeline in the report.
 pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
     match sort.tier {
         Tier::A => guarded(seed, &generate::scenario(sort, seed), keep),
@@ -133,13 +134,13 @@ pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
     }
 }
 
-/// A panic of a run is a violation with a seed, not the end of the batch.
+/// Runs a scenario and turns a panic into a violation, so that the batch continues and the seed is reported.
 pub fn guarded(seed: u64, scenario: &Scenario, keep: bool) -> Report {
     let ran = std::panic::catch_unwind(AssertUnwindSafe(|| run::run(seed, scenario, keep)));
     ran.unwrap_or_else(|panic| {
         let what = panic.downcast_ref::<String>().cloned();
         let what = what.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        let what = what.unwrap_or_else(|| "a panic without words".into());
+        let what = what.unwrap_or_else(|| "a panic without a message".into());
         let violations = vec![Violation { at: 0, check: PANIC.into(), what }];
         Report { seed, violations, ..Report::default() }
     })
@@ -180,9 +181,11 @@ fn say(sort: Sort, seed: u64, violation: &Violation) -> String {
 }
 
 fn commit() -> String {
-    let asked = std::process::Command::new("git").args(["rev-parse", "--short=12", "HEAD"]).output();
-    let said = asked.ok().filter(|out| out.status.success());
-    said.and_then(|out| String::from_utf8(out.stdout).ok()).map_or_else(|| "?".into(), |s| s.trim().into())
+    let output = std::process::Command::new("git").args(["rev-parse", "--short=12", "HEAD"]).output();
+    let successful = output.ok().filter(|out| out.status.success());
+    successful
+        .and_then(|out| String::from_utf8(out.stdout).ok())
+        .map_or_else(|| "?".into(), |s| s.trim().into())
 }
 
 fn summary(sort: Sort, sum: &Sum, took: Duration, jobs: usize) -> bool {
@@ -200,7 +203,7 @@ fn summary(sort: Sort, sum: &Sum, took: Duration, jobs: usize) -> bool {
         println!("broken in {} seeds: {check} ({})", seeds.len(), some.join(", "));
     }
     for seed in &sum.undetermined {
-        println!("seed {seed} is not the same history twice");
+        println!("seed {seed} is not deterministic: two runs had different timelines");
     }
     let never: Vec<&str> = states.iter().filter(|state| sum.counts.of(state) == 0).copied().collect();
     if !never.is_empty() {
@@ -221,18 +224,18 @@ fn summary(sort: Sort, sum: &Sum, took: Duration, jobs: usize) -> bool {
         sum.polls / (minutes as u64).max(1),
         sum.broken.len()
     );
-    // One kind alone does not come by all of them.
+    // A single kind of scenario does not reach every state.
     let missed = sort.kind.is_none() && sum.seeds >= enough(sort.tier) && !never.is_empty();
     sum.broken.is_empty() && sum.undetermined.is_empty() && !missed
 }
 
-/// The states that a batch of this tier is to come by.
+/// Returns the states that a batch of this tier is expected to reach.
 fn states(tier: Tier) -> impl Iterator<Item = &'static str> {
     let own = if tier == Tier::B { RAFT_STATES } else { MODEL_STATES };
     STATES.iter().chain(own).copied()
 }
 
-/// A batch of so many seeds must have come by every counted state.
+/// Returns the number of seeds from which a batch must have reached every counted state.
 fn enough(tier: Tier) -> u64 {
     match tier {
         Tier::A => 2_000,
@@ -240,7 +243,7 @@ fn enough(tier: Tier) -> u64 {
     }
 }
 
-/// Every so many seeds one is run twice and compared.
+/// Returns how often, in seeds, one is run twice to check determinism.
 fn twice_every(tier: Tier) -> u64 {
     match tier {
         Tier::A => 101,

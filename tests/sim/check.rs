@@ -1,5 +1,5 @@
-//! The promises and invariants: one small file each, fed with the same events. A check keeps its own account of what
-//! happened; it asks the product's code for no opinion.
+//! Checkers for the promises and invariants, one per file, all fed the same events. Each checker keeps its
+//! own record of what happened and does not rely on the product's judgement.
 //!
 //! | file | promise | invariant |
 //! |---|---|---|
@@ -64,28 +64,28 @@ use super::{trace::Event, world::World};
 
 /// One promise or invariant.
 pub trait Check: Send {
-    /// Its name in a report.
+    /// Returns the name used in reports.
     fn id(&self) -> &'static str;
-    /// An event happened; the world is as it is after it.
+    /// Checks an event. `world` is the state after the event.
     fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String>;
-    /// The run is over.
+    /// Checks the final state of the run.
     fn end(&mut self, _world: &World) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// A promise that was not kept.
+/// A failed check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
-    /// True time, milliseconds.
+    /// Simulated time, in milliseconds.
     pub at: u64,
-    /// Which.
+    /// The name of the check.
     pub check: Cow<'static, str>,
-    /// How.
+    /// A description of the violation.
     pub what: String,
 }
 
-/// All of them.
+/// Returns all checkers.
 pub fn all() -> Vec<Box<dyn Check>> {
     vec![
         Box::<p3_one_slot::OneSlot>::default(),
@@ -118,7 +118,7 @@ pub fn all() -> Vec<Box<dyn Check>> {
 }
 
 impl World {
-    /// Shows an event to every check.
+    /// Passes an event to every checker.
     pub fn check(&mut self, event: &Event) {
         let mut checks = std::mem::take(&mut self.checks);
         for check in &mut checks {
@@ -129,7 +129,7 @@ impl World {
         self.checks = checks;
     }
 
-    /// Asks every check for its last word.
+    /// Runs every checker's end-of-run check.
     pub fn check_end(&mut self) {
         let mut checks = std::mem::take(&mut self.checks);
         for check in &mut checks {

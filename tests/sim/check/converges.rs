@@ -1,5 +1,6 @@
-//! L1, L2, I15, I17, P4: once all faults are over, the group has one leader and one state, no recovery runs, and the
-//! cluster has a primary that takes writes; who was re-pointed follows it; nobody else takes writes.
+//! L1, L2, I15, I17, P4: after all faults have ended, the group has one leader and one state, and no recovery
+//! is running. The cluster has exactly one writable server, its primary, and the repointed replicas replicate
+//! from it.
 
 use quorate::{
     core::{
@@ -21,10 +22,9 @@ use crate::{
     world::World,
 };
 
-/// The last of a run, in which clients must have been served, milliseconds.
+/// The final period of a run, in which clients must have committed writes.
 const SERVED_MS: u64 = 10_000;
 
-/// See above.
 pub struct Converges;
 
 impl Check for Converges {
@@ -42,11 +42,11 @@ impl Check for Converges {
         let running = state.recoveries.values().find(|recovery| recovery.running());
         if let Some(recovery) = running.filter(|recovery| !is_undone_lately(world, recovery)) {
             return Err(format!(
-                "recovery {} ({:?}) still runs in phase {:?}{}",
+                "recovery {} ({:?}) is still running in phase {:?}{}",
                 recovery.id,
                 recovery.kind,
                 recovery.phase,
-                if recovery.undoing() { ", being undone" } else { "" }
+                if recovery.undoing() { ", rolling back" } else { "" }
             ));
         }
         if left_to_a_person(world) {
@@ -55,47 +55,49 @@ impl Check for Converges {
         let Some(primary) = world.primary() else { return Err("the cluster has no primary".into()) };
         let server = world.fleet.server(primary);
         if !server.runs() || server.switches.read_only {
-            return Err(format!("the primary, server {}, takes no writes", primary.0));
+            return Err(format!("the primary, server {}, is not writable", primary.0));
         }
         others_are_read_only(world, primary)?;
         if lost_its_tail(world, primary) {
             return Ok(());
         }
-        // An acknowledgement that met a flapping link each time is sent again after up to two minutes.
+        // An acknowledgement that was lost on a flapping link at every attempt is retransmitted after up to
+        // two minutes.
         let idle = world.clients.last(primary).is_none_or(|at| at + SERVED_MS < world.now);
         let since = world.now.saturating_sub(SERVED_MS);
         let waits = server.semi.source_enabled && world.fleet.was_word_held_up(primary, since);
         if idle && !waits && !unnoticed(world, primary) && !has_too_few_ackers(world, primary) {
-            return Err(format!("the primary, server {}, has acknowledged nothing lately", primary.0));
+            return Err(format!("the primary, server {}, has not acknowledged a write recently", primary.0));
         }
         operations_ended(world)?;
         repointed_follow(world, primary)
     }
 }
 
-/// How long a recovery may take to undo what it did, milliseconds: its replicas have 15 s.
+/// How long a rollback may take. Its replicas are given 15 s.
 const UNDO_MS: u64 = 16_000;
 
-/// Its replicas have their time.
+/// Returns whether the recovery's rollback is still within its time limit.
 fn is_undone_lately(world: &World, recovery: &Recovery) -> bool {
     let now_ms = world.group.state.log_time_ms;
     recovery.undo.as_ref().is_some_and(|undo| now_ms < undo.since_ms + UNDO_MS)
 }
 
-/// A recovery that failed past its point of no return says that the old primary may be fenced and the candidate not
-/// writable; nothing repairs that by itself (docs/failover.md).
+/// Returns whether a recovery failed after its point of no return. The old primary may then be fenced and the
+/// candidate read-only, which is not repaired automatically (docs/failover.md).
 fn left_to_a_person(world: &World) -> bool {
     let ends = world.group.state.recoveries.values().rev().filter_map(|recovery| recovery.ending);
     ends.take_while(|ending| *ending != Ending::Succeeded).any(|ending| ending == Ending::Failed)
 }
 
-/// A primary whose power failed under `sync_binlog=0` holds less than its replicas, which follow it no more: the servers say
-/// so, Quorate shows it, and a person chooses.
+/// Returns whether the primary lost the end of its binlog in a power failure with `sync_binlog=0`. It then
+/// has fewer transactions than its replicas, which stop replicating. Quorate reports this, and an operator
+/// must decide.
 fn lost_its_tail(world: &World, primary: ServerNo) -> bool {
     let server = world.fleet.server(primary);
     let own = server.log.executed_as_read();
-    // Once it has written on, the same numbers stand for other transactions: the replicas refuse to follow, or (MariaDB) take
-    // what comes behind those, and never acknowledge them.
+    // Once the primary writes again, it reuses GTIDs for different transactions. The replicas then refuse to
+    // replicate or, on MariaDB, skip the reused GTIDs and never acknowledge them.
     let more = |other: &crate::fleet::SimServer| {
         let theirs = other.log.executed_as_read().written_by(&server.spec.identity());
         let refused = |error: &Option<(u32, String)>| {
@@ -121,7 +123,8 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     let follows = |member: &Member| {
         let Some(no) = world.fleet.server_at(&member.address) else { return false };
         let channels = &world.fleet.server(no).channels;
-        // Whom people put below a server that is set aside since holds what that one does.
+        // A replica that an operator moved below a server that is now quarantined has that server's
+        // transactions too.
         let source = member.source.as_ref().and_then(|source| cluster.members.get(source));
         let is_below_aside =
             source.is_some_and(|source| matches!(source.state, MemberState::Quarantined { .. }));
@@ -142,10 +145,10 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     server.semi.source_enabled && too_few && others.all(|member| is_primary(member) || follows(member))
 }
 
-/// A replica holds a connection to the primary of which that one, started anew, knows nothing, as after a loss of power.
-/// It notices when it has heard nothing for `replica_net_timeout`, a minute, and commits wait for its acknowledgement; or it
-/// has just noticed, and dials; or waits for its next attempt, for a minute too; or is served since less than the time in which
-/// clients must have been.
+/// Returns whether commits are waiting because a replica has not yet recovered from the primary's restart, as
+/// after a power loss. The replica notices the dead connection only after `replica_net_timeout` (one minute).
+/// It may also be reconnecting, waiting for its next attempt (another minute), or connected for less than
+/// `SERVED_MS`.
 fn unnoticed(world: &World, primary: ServerNo) -> bool {
     let source = world.fleet.server(primary);
     let to_primary = |channel: &&Channel| channel.options.source == source.spec.address;
@@ -164,7 +167,8 @@ fn unnoticed(world: &World, primary: ServerNo) -> bool {
     source.semi.source_enabled && started_lately && channels.any(unserved)
 }
 
-/// The same, but that nothing excuses: the primary takes writes, and everybody else follows. `served_ms`: so lately.
+/// Checks convergence and allows no exceptions: the primary has committed a write in the last `served_ms`,
+/// and every other server is replicating.
 pub fn without_excuse(world: &World, served_ms: u64) -> Result<(), String> {
     Converges.end(world)?;
     let primary = world.primary().ok_or("the cluster has no primary")?;
@@ -175,12 +179,12 @@ pub fn without_excuse(world: &World, served_ms: u64) -> Result<(), String> {
     let all = others.all(|server| server.runs() && server.channels.iter().all(follows));
     match served && all && !world.fleet.server(primary).switches.read_only {
         true => others_are_read_only(world, primary),
-        false => Err("somebody does not serve, or does not follow".into()),
+        false => Err("the primary is not serving writes, or a replica is not replicating".into()),
     }
 }
 
 fn one_group(world: &World) -> Result<(), String> {
-    let leader = world.leader().ok_or("nobody leads")?;
+    let leader = world.leader().ok_or("the group has no leader")?;
     let last = world.applied(leader);
     let behind = |id: &&u64| world.applied(**id) + 5 < last;
     match world.group.state.voters.keys().find(behind) {
@@ -193,7 +197,7 @@ fn others_are_read_only(world: &World, primary: ServerNo) -> Result<(), String> 
     for at in 0..world.fleet.servers().len() {
         let server = world.fleet.server(ServerNo(at));
         if ServerNo(at) != primary && server.runs() && !server.switches.read_only {
-            return Err(format!("server {at} takes writes beside the primary, server {}", primary.0));
+            return Err(format!("server {at} is writable in addition to the primary, server {}", primary.0));
         }
     }
     Ok(())
@@ -214,17 +218,17 @@ fn waits_for_a_slow_server(world: &World, operation: &Operation) -> bool {
     })
 }
 
-/// Transactions that a server has left to apply, from which on it counts as slow.
+/// Number of unapplied transactions above which a server counts as slow.
 const BEHIND: usize = 20;
 
-/// What was begun is done or undone.
+/// Checks that every operation has completed or been rolled back.
 fn operations_ended(world: &World) -> Result<(), String> {
     let mut open = world.group.state.operations.values().filter(|operation| !operation.course.ended());
     let open = open.find(|operation| !waits_for_a_slow_server(world, operation));
     open.map_or(Ok(()), |o| Err(format!("operation {} ({}) is {}", o.id, o.wish, o.course.name())))
 }
 
-/// Those that the last completed recovery says it re-pointed.
+/// Checks the source of each replica that the last successful recovery reports as repointed.
 fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
     let state = &world.group.state;
     let Some(cluster) = state.clusters.values().next() else { return Ok(()) };
@@ -238,7 +242,8 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
             continue;
         };
         let Some(no) = world.server_at(&member.address) else { continue };
-        // A person waits until it has applied what it received, where the record names it.
+        // If the recovery record names the replica, the simulated operator first waits until it has applied
+        // its relay log.
         let named =
             state.recoveries.values().any(|r| r.reason.contains(&format!("point on {} ", member.address)));
         let is_seen_to = |channel: &Channel| !channel.relay.is_empty() || channel.options.source == *address;
@@ -257,20 +262,21 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
         if left.contains(&id) || no == primary || world.errant.contains_key(&no) {
             continue;
         }
-        // People may have moved it since.
+        // An operator may have moved the replica since.
         let since = state.operations.values().rev().take_while(|o| done.is_some_and(|r| o.id > r.id));
         let moved = since.filter(|o| o.course == Course::Done).flat_map(|o| o.stages.iter().flatten());
         let to = moved.filter(|job| &job.server == id).find_map(|job| cluster.members.get(job.source()?));
         let source = to.map_or(address, |member| &member.address);
         let follows = world.fleet.server(no).channels.iter().any(|channel| &channel.options.source == source);
         if !follows && !was_taken_back(world, id, no) {
-            return Err(format!("server {} does not follow {source}", no.0));
+            return Err(format!("server {} does not replicate from {source}", no.0));
         }
     }
     Ok(())
 }
 
-/// It follows whom it followed before an operation that was undone, as one is that a failover interrupts.
+/// Returns whether the server is back on the source it had before an operation that was rolled back, for
+/// example by a failover.
 fn was_taken_back(world: &World, server: &ServerId, no: ServerNo) -> bool {
     let state = &world.group.state;
     let undone = state.operations.values().filter(|operation| operation.course != Course::Done);
@@ -283,7 +289,7 @@ fn was_taken_back(world: &World, server: &ServerId, no: ServerNo) -> bool {
     })
 }
 
-/// Whether an operation ended naming a server as not taken back.
+/// Returns whether an operation ended and listed the server as not rolled back.
 pub fn is_left_by(course: &Course, server: &ServerId) -> bool {
     matches!(course, Course::Unfinished { left, .. } if left.iter().any(|(id, _)| id == server))
 }

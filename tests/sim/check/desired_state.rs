@@ -1,5 +1,5 @@
 //! Once all faults are over, the reconciler has undone what restarts did to semi-sync: the primary waits for as many
-//! acknowledgements as before and without a time limit, and no replica waits for acknowledgements that nobody gives.
+//! acknowledgements as before and without a time limit, and no replica waits for acknowledgements that never come.
 
 use quorate::core::structure::{Member, MemberState};
 
@@ -11,7 +11,6 @@ use crate::{
     world::World,
 };
 
-/// The check; see the module's description.
 pub struct DesiredState;
 
 impl Check for DesiredState {

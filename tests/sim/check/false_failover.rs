@@ -1,5 +1,5 @@
-//! I3, L4: where only the view of observers was harmed, nothing is failed over by itself; where one link flaps, at most
-//! once.
+//! I3, L4: no automatic failover happens if faults affect only the nodes' view of the primary, and at most
+//! one happens if a single link flaps.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,6 @@ use quorate::core::replicated::{Change, Kind as Recovery};
 use super::{Check, account::changed};
 use crate::{scenario::Kind, trace::Event, world::World};
 
-/// See above.
 #[derive(Default)]
 pub struct FalseFailover {
     published: BTreeSet<u64>,
@@ -24,12 +23,12 @@ impl Check for FalseFailover {
             (Some((Change::StartRecovery(start), id)), Kind::Observers)
                 if start.kind == Recovery::Failover =>
             {
-                Err(format!("recovery {id} starts, and the primary was well all the time"))
+                Err(format!("recovery {id} started although the primary was healthy throughout"))
             }
             (Some((Change::Publish { recovery }, _)), Kind::Flap) => {
                 self.published.insert(*recovery);
                 match self.published.len() > 1 {
-                    true => Err(format!("{} promotions of one flapping link", self.published.len())),
+                    true => Err(format!("one flapping link caused {} promotions", self.published.len())),
                     false => Ok(()),
                 }
             }

@@ -1,10 +1,9 @@
-//! I10: a node that has applied an index holds the state that the log makes up to it, however it came there: entry by
-//! entry, after a restart, or over a snapshot.
+//! I10: a node that has applied an index has the state that the log produces up to that index, whether it got
+//! there entry by entry, after a restart, or from a snapshot.
 
 use super::Check;
 use crate::{trace::Event, world::World};
 
-/// See above.
 pub struct SameState;
 
 impl Check for SameState {
@@ -14,9 +13,9 @@ impl Check for SameState {
 
     fn see(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
         match event {
-            Event::Compared { node, index, equal: false } => {
-                Err(format!("node {node}'s state at {index} is not what the log makes"))
-            }
+            Event::Compared { node, index, equal: false } => Err(format!(
+                "node {node}'s state at index {index} differs from the state that the log produces"
+            )),
             _ => Ok(()),
         }
     }

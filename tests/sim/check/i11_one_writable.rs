@@ -1,5 +1,5 @@
-//! I11: under semi-sync in force, what the old primary writes after its replicas were revoked and another was decided on
-//! is acknowledged to nobody.
+//! I11: while semi-sync is in force, the old primary acknowledges no write that it accepted after its
+//! replicas were stopped and another server was chosen.
 
 use quorate::core::replicated::{Kind, Phase, Recovery, recovery::Waiver};
 
@@ -13,10 +13,9 @@ use crate::{
     world::World,
 };
 
-/// See above.
 #[derive(Default)]
 pub struct OneWritable {
-    /// Somebody made a time-out finite: who waits for an acknowledgement in vain acknowledges alone then.
+    /// A fault made the semi-sync timeout finite, so a primary may acknowledge commits without any replica.
     tampered: bool,
 }
 
@@ -31,7 +30,7 @@ impl Check for OneWritable {
         }
         let Event::Acknowledged { server, row, .. } = event else { return Ok(()) };
         let (Some(primary), Some(state)) = (world.primary(), Some(&world.group.state)) else { return Ok(()) };
-        // Writable again, and about to be published; or without semi-sync.
+        // Exempt: the primary, a candidate that is about to be published, and a server without semi-sync.
         if primary == *server || is_promoted(world, *server) || world.forgot_semi_sync(*server) {
             return Ok(());
         }
@@ -44,8 +43,8 @@ impl Check for OneWritable {
         let Some(recovery) = last.filter(|r| r.kind != Kind::Switchover && r.semi_sync.is_some()) else {
             return Ok(());
         };
-        let of_it = world.server_at(&recovery.old_primary.address) == Some(*server);
-        if !of_it || recovery.waived.contains(&Waiver::Loss) || recovery.undo.is_some() {
+        let is_old_primary = world.server_at(&recovery.old_primary.address) == Some(*server);
+        if !is_old_primary || recovery.waived.contains(&Waiver::Loss) || recovery.undo.is_some() {
             return Ok(());
         }
         let Some(published) = world.published_at(recovery.id) else { return Ok(()) };
@@ -62,8 +61,8 @@ impl Check for OneWritable {
     }
 }
 
-/// Its acknowledgement came of replicas that the record names as left behind, and that were started anew since: such a server
-/// starts its receiver by itself, on its old source (docs/failover.md).
+/// Returns whether the acknowledgement came from replicas that the recovery left behind and that have
+/// restarted since. Such a server automatically reconnects to its old source (docs/failover.md).
 fn followed_again(world: &World, recovery: &Recovery, old: ServerNo, row: &Entry) -> bool {
     let Some(cluster) = world.group.state.clusters.get(&recovery.cluster) else { return false };
     let left: Vec<ServerNo> = recovery
@@ -85,9 +84,9 @@ fn entry_of(world: &World, server: ServerNo, row: u64) -> Option<&Entry> {
     entries.take(64).find(|entry| holds(&entry.txn.payload))
 }
 
-/// Whether a server is being promoted, past the point of no return; one that was started anew, and is writable by its
-/// configuration file, may take writes before that: since the decision the old primary acknowledges nothing, because it is
-/// read-only (a switchover) or has no ackers any more.
+/// Returns whether a server is being promoted and is past the point of no return. A restarted candidate that
+/// its configuration file makes writable may accept writes earlier. That is safe: after the decision the old
+/// primary acknowledges nothing, because it is read-only (in a switchover) or has no semi-sync replicas left.
 fn is_promoted(world: &World, server: ServerNo) -> bool {
     world.group.state.recoveries.values().any(|recovery| {
         let candidate = recovery.decision.as_ref().map(|decision| &decision.candidate.address);

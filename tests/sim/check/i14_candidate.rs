@@ -1,5 +1,6 @@
-//! I14: who is decided on may be promoted: in service, one source, not ruled out, without a row that nobody else may hold where
-//! another is left; and of those who were reached nobody received more.
+//! I14: the chosen candidate is eligible. It is in service, has one source, is not excluded by policy, and
+//! has no errant transaction if an equally good replica has none. No other replica that was reached has
+//! received more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +20,17 @@ use super::{
 };
 use crate::{fleet::ServerNo, trace::Event, world::World};
 
-/// See above.
 #[derive(Default)]
 pub struct Candidate {
-    /// When each recovery started, true time: what a server is given after its set was read, nobody sees.
+    /// Start time of each recovery. The product cannot see a write that arrives after it has read the
+    /// server's GTID set.
     started: BTreeMap<u64, u64>,
-    /// When the present owner saw whose receiver stopped, by recovery, true time.
+    /// When the recovery's current owner saw each replica's receiver stopped, by recovery and server.
     stopped: BTreeMap<(u64, ServerId), u64>,
-    /// On whom a backup's lock held writes off, by recovery.
+    /// Servers on which a backup lock blocked writes, by recovery.
     locked: BTreeSet<(u64, ServerId)>,
-    /// When each server was last published as the primary, true time: then the others are given what it alone held.
+    /// When each server was last published as the primary. From then on its errant transactions replicate to
+    /// the others.
     published: BTreeMap<ServerNo, u64>,
 }
 
@@ -48,7 +50,7 @@ impl Check for Candidate {
             self.started.entry(id).or_insert(at);
         }
         if let Some((Change::TakeOver { recovery, .. }, _)) = changed(event) {
-            // What its predecessor read, a successor does not know.
+            // A new owner does not know what its predecessor read.
             self.stopped.retain(|(id, _), _| id != recovery);
         }
         if let (Some((Change::Publish { .. }, _)), Some(primary)) = (changed(event), world.primary()) {
@@ -60,15 +62,15 @@ impl Check for Candidate {
         else {
             return Ok(());
         };
-        // What was seen after the proposal, which may be committed late, is not decided upon.
+        // The commit may be late, and the decision cannot depend on anything observed after it was proposed.
         let proposed =
             world.proposed.get(&(command.node, command.term, command.at_ms)).copied().unwrap_or(at);
         let state = &world.group.state;
         let Some(record) = state.recoveries.get(recovery) else { return Ok(()) };
         let candidate = &decision.candidate;
-        let wrong = |why: &str| Err(format!("recovery {recovery} decides on {}, {why}", candidate.address));
+        let wrong = |why: &str| Err(format!("recovery {recovery} chose {}, {why}", candidate.address));
         let Some((_, member)) = state.find_server(&candidate.server.0).ok() else {
-            return wrong("no member");
+            return wrong("which is not a member");
         };
         if member.state != MemberState::Normal || member.channels > 1 {
             return wrong("which is not in service with one source");
@@ -81,7 +83,8 @@ impl Check for Candidate {
         let written = no.and_then(|no| world.errant.get(&no));
         let published = no.and_then(|no| self.published.get(&no));
         let errant = written.is_some_and(|written| *written < started && published <= Some(written));
-        // Written while others followed it, as in the middle of a switchover, such a row is everybody's.
+        // A row that was written while others replicated from the server, as during a switchover, is not
+        // errant.
         let alone = no.is_some_and(|no| holds_alone(world, no));
         if errant && alone && record.kind == Kind::Failover {
             let left = no.and_then(|no| self.holds_as_much(world, (record, proposed), decision, no));
@@ -101,7 +104,7 @@ impl Check for Candidate {
     }
 }
 
-/// Whether a server holds something that no other does.
+/// Returns whether a server has a transaction that no other server has.
 fn holds_alone(world: &World, no: ServerNo) -> bool {
     let held = in_hand(world, no);
     let others = (0..world.fleet.servers().len()).map(ServerNo).filter(|other| *other != no);
@@ -110,11 +113,11 @@ fn holds_alone(world: &World, no: ServerNo) -> bool {
 }
 
 impl Candidate {
-    /// Another that was seen stopped, and could be promoted as well, holds all that the candidate received.
+    /// Returns another stopped, eligible replica that has everything the candidate received.
     fn holds_as_much(
         &self,
         world: &World,
-        of: (&Recovery, u64),
+        proposal: (&Recovery, u64),
         decision: &Decision,
         candidate: ServerNo,
     ) -> Option<Address> {
@@ -123,14 +126,14 @@ impl Candidate {
         let received = held.subtract(&held.written_by(&identity));
         let state = &world.group.state;
         let free = |server: &ServerId| {
-            !self.locked.contains(&(of.0.id, server.clone()))
+            !self.locked.contains(&(proposal.0.id, server.clone()))
                 && state.rule_of(server) != PromotionRule::MustNot
                 && !state.downtimes.contains_key(server)
         };
-        self.others(world, of, decision, |server, theirs| free(server) && theirs.contains(&received))
+        self.others(world, proposal, decision, |server, theirs| free(server) && theirs.contains(&received))
     }
 
-    /// Another that was seen stopped, and could be promoted as well, holds everything that the candidate does, and more.
+    /// Returns another stopped, eligible replica that has strictly more transactions than the candidate.
     fn holds_more(
         &self,
         world: &World,
@@ -139,13 +142,14 @@ impl Candidate {
         candidate: ServerNo,
     ) -> Option<Address> {
         if world.strangers.since(candidate).is_some() {
-            // Another stands there since it was read (P11).
+            // A different server has taken over the address since it was read (P11).
             return None;
         }
         let restarted = |stopped: &u64| world.fleet.server(candidate).started_ms > *stopped;
         let of_candidate = self.stopped.get(&(record.id, decision.candidate.server.clone()));
         if of_candidate.is_some_and(restarted) {
-            // What it lost since it was read, nobody has seen: it is held against what it must hold before it is made writable.
+            // The product cannot know what the restart lost. It checks the required GTID set before making
+            // the candidate writable.
             return None;
         }
         // The candidate counts with what it will fetch from a donor; P5 checks that it has that before it is writable.
@@ -156,7 +160,7 @@ impl Candidate {
         })
     }
 
-    /// The first that was seen stopped, could be promoted as well, and holds what is `wanted`.
+    /// Returns the first stopped, eligible replica whose GTID set satisfies `wanted`.
     fn others(
         &self,
         world: &World,

@@ -1,5 +1,5 @@
-//! I16: a step never takes a transaction from a server's hands: what it had received or executed before the step it has
-//! after it, but for what the decision names as lost.
+//! I16: a step never discards a transaction that the server had received or executed, except those that the
+//! decision lists as lost.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,13 @@ use crate::{
     world::World,
 };
 
-/// See above.
 #[derive(Default)]
 pub struct RelayLog {
-    /// By node and server: what was in hand before the first change of a step, and when its process began.
+    /// By node and server: the executed or received GTID set before a step's first change, and the server's
+    /// start time.
     before: BTreeMap<(u64, ServerNo), (GtidSet, u64)>,
-    /// Somebody else stops receivers and starts them, which deletes relay log where the applier stands as well (MariaDB).
+    /// A fault stops and starts receivers. On MariaDB that deletes the relay log if the applier is stopped
+    /// too.
     meddled: bool,
 }
 
@@ -45,7 +46,8 @@ impl Check for RelayLog {
             Event::StepEnded { node, step, permit, .. } => {
                 let Some(server) = world.server_at(&step.target.address) else { return Ok(()) };
                 let Some((before, started)) = self.before.remove(&(*node, server)) else { return Ok(()) };
-                // Its machine may have failed since, in this very millisecond too, and taken what was not on its disk.
+                // The machine may have crashed since, even in this millisecond, and lost what was not on
+                // disk.
                 let now = world.fleet.server(server);
                 if now.started_ms != started || matches!(now.process, Process::Down | Process::Starting(_)) {
                     return Ok(());
@@ -57,7 +59,7 @@ impl Check for RelayLog {
                     gone = gone.subtract(&decision.lost);
                 }
                 if !gone.is_empty() && !passed(world, server, &gone) {
-                    return Err(format!("{step} of node {node} takes {gone} from server {}", server.0));
+                    return Err(format!("{step} by node {node} discarded {gone} on server {}", server.0));
                 }
             }
             _ => {}
@@ -66,7 +68,8 @@ impl Check for RelayLog {
     }
 }
 
-/// MariaDB tells what it received as a position, the last one of a domain: what lies before it was received too.
+/// Returns whether MariaDB's received position covers `gone`. The position names only the last GTID of each
+/// domain, and implies all earlier ones.
 fn passed(world: &World, server: ServerNo, gone: &GtidSet) -> bool {
     world.fleet.server(server).channels.iter().any(|channel| {
         let mut both = gone.clone();
@@ -75,7 +78,7 @@ fn passed(world: &World, server: ServerNo, gone: &GtidSet) -> bool {
     })
 }
 
-/// What a server has executed or received.
+/// Returns the GTID set that a server has executed or received.
 pub fn in_hand(world: &World, server: ServerNo) -> GtidSet {
     let server = world.fleet.server(server);
     let mut all = server.log.executed_as_read();

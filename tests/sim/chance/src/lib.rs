@@ -1,19 +1,19 @@
-//! A process in which the system's randomness is the same each time.
+//! Makes the system's randomness identical in every run of the process.
 //!
-//! tokio wakes those who wait on one `watch` channel in a random order, and std's hash maps have a random order; both get
-//! their seeds from std, and std from `getrandom`, by a weak symbol that a program may define itself. This one defines it.
-//! Whoever links this crate has no secrets.
+//! tokio wakes the waiters of a `watch` channel in random order, and std's hash maps iterate in random order.
+//! Both are seeded through `getrandom`, a weak symbol that this crate overrides. A program that links this
+//! crate has no secure randomness.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 static DRAWN: AtomicU64 = AtomicU64::new(0);
 
-/// Makes sure that this crate is linked; how many bytes were drawn so far.
+/// Returns the number of bytes generated so far. Calling it ensures that this crate is linked.
 pub fn drawn() -> u64 {
     DRAWN.load(Relaxed)
 }
 
-/// The C library's, but the same in each process.
+/// Replaces the C library's `getrandom` with a deterministic one.
 ///
 /// # Safety
 ///
