@@ -1,6 +1,6 @@
-//! I17, I19: a returned primary is rejoined only where the cluster holds everything that it holds, and it everything that it
-//! wrote itself; else it is set aside, and what it alone holds stays there. A replica that was left behind may hold transactions
-//! of its own, which `problems` names: it is one again with them.
+//! I17, I19: a former primary is rejoined only if the cluster has all its transactions, and it still has
+//! every transaction that it originated. Otherwise it is quarantined with its data intact. A replica that was
+//! left behind may rejoin with errant transactions of its own, which `problems` reports.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,12 @@ use quorate::{
 use super::{Check, account::done};
 use crate::{fleet::SimServer, trace::Event, world::World};
 
-/// How long the comparison of two servers and what follows from it take at the most, milliseconds.
+/// Maximum time for comparing two servers and acting on the result.
 const COMPARED_MS: u64 = 5_000;
 
-/// See above.
 #[derive(Default)]
 pub struct Rejoined {
-    /// Whom each standing order is about, and why it was issued.
+    /// The target and the cause of each rejoin task.
     targets: BTreeMap<u64, (Address, Cause)>,
 }
 
@@ -33,7 +32,7 @@ impl Check for Rejoined {
     fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         let Some((_, command, _)) = done(event) else { return Ok(()) };
         let Change::AdvanceOrder { order, stage } = &command.change else { return Ok(()) };
-        // Compared before it was proposed, however late it is committed.
+        // The servers were compared before the proposal, however late it is committed.
         let proposed = world.proposed.get(&(command.node, command.term, command.at_ms));
         let proposed = proposed.copied().unwrap_or(at);
         if let Some(order) = world.group.state.orders.get(order) {
@@ -42,22 +41,22 @@ impl Check for Rejoined {
         let order = self.targets.get(order);
         let was_replica = order.is_some_and(|(_, cause)| *cause == Cause::LeftBehind);
         let target = order.and_then(|(address, _)| world.server_at(address));
-        // What somebody writes there after it was read, nobody sees in time.
+        // The product cannot see a write that arrives after it has read the server.
         let target = target.filter(|no| !world.errant.contains_key(no));
-        // Another server has just been put there.
+        // Skip an address that a different server has just taken over.
         let since = |no| world.strangers.since(no);
         let target = target.filter(|no| since(*no).is_none_or(|since| since + COMPARED_MS < proposed));
-        // Another server may stand in the primary's place (P11).
+        // A different server may be at the primary's address (P11).
         let primary = world.primary().filter(|primary| world.strangers.since(*primary).is_none());
         let (Some(target), Some(primary)) = (target, primary) else { return Ok(()) };
         let server = world.fleet.server(target);
         let held = server.log.executed_as_read();
         let primary = world.fleet.server(primary);
         if primary.power_failed_ms.is_some_and(|failed| failed + COMPARED_MS >= proposed) {
-            // It has lost since what it held when they were compared.
+            // The primary may have lost transactions since the comparison.
             return Ok(());
         }
-        // With what is in its binlog and waits for an acknowledgement.
+        // Include transactions that are in the binlog and still wait for an acknowledgement.
         let mut written = held.clone();
         server.log.entries().iter().for_each(|entry| written.merge(&entry.txn.gtid));
         let lost = primary.log.executed_as_read().written_by(&server.spec.identity()).subtract(&written);
@@ -65,27 +64,34 @@ impl Check for Rejoined {
             server.channels.iter().any(|channel| matches!(channel.receiver_error, Some((1236 | 13_114, _))));
         match stage {
             OrderStage::Quarantined { errant, .. } if errant.is_empty() && lost.is_empty() && !is_refused => {
-                return Err(format!("server {} is set aside for what it holds", target.0));
+                return Err(format!(
+                    "server {} was quarantined although its transactions match the primary's",
+                    target.0
+                ));
             }
             OrderStage::Rejoined if !lost.is_empty() && knows_its_own(server, &lost) => {
-                return Err(format!("server {} is rejoined and will never get its own {lost}", target.0));
+                return Err(format!(
+                    "server {} was rejoined but can never receive its own transactions {lost}",
+                    target.0
+                ));
             }
             OrderStage::Rejoined => {}
             _ => return Ok(()),
         }
         let alone = held.subtract(&primary.log.executed_as_read());
-        // What the primary has sent and not committed yet is its own.
+        // Transactions that the primary has sent but not yet committed are not errant.
         let alone = alone.subtract(&alone.written_by(&primary.spec.identity()));
         let own = alone.written_by(&server.spec.identity());
         let alone = if was_replica { alone.subtract(&own) } else { alone };
         match alone.is_empty() {
             true => Ok(()),
-            false => Err(format!("server {} is rejoined and alone holds {alone}", target.0)),
+            false => Err(format!("server {} was rejoined with errant transactions {alone}", target.0)),
         }
     }
 }
 
-/// MariaDB: one whose history holds nothing of its own, and goes on behind those numbers, cannot tell that it lacks some.
+/// Returns whether the server can detect that it lost its own transactions. A MariaDB server cannot if its
+/// history has none of its own and its position is already past the lost ones.
 fn knows_its_own(server: &SimServer, lost: &GtidSet) -> bool {
     let executed = server.log.executed_as_read();
     let has_come_so_far = executed.is_empty() || lost.passed_at(&executed).contains(lost);

@@ -1,12 +1,12 @@
-//! I7: once a disable, a downtime or a maintenance is committed, no automatic recovery starts at a later index until it
-//! is over.
+//! I7: after a disable, a downtime or a maintenance is committed, no automatic recovery starts until it has
+//! ended.
 
 use quorate::core::replicated::{Change, Kind};
 
 use super::{Check, account::done};
 use crate::{trace::Event, world::World};
 
-/// What stands against automatic recoveries of the one cluster of a run.
+/// The settings that currently block automatic recoveries of the run's only cluster.
 #[derive(Default)]
 pub struct Switches {
     globally: bool,
@@ -25,7 +25,7 @@ impl Check for Switches {
         let Some((index, command, id)) = done(event) else { return Ok(()) };
         self.log_ms = self.log_ms.max(command.at_ms);
         let now = self.log_ms;
-        // A repeated request takes no effect again.
+        // A repeated request has no second effect.
         if id != index && command.request_id.is_some() {
             return Ok(());
         }
@@ -52,7 +52,7 @@ impl Check for Switches {
                     (now < self.maintenance_until, "the cluster is in maintenance"),
                 ];
                 if let Some((_, why)) = standing.iter().find(|(stands, _)| *stands) {
-                    return Err(format!("recovery {id} starts by itself although {why}"));
+                    return Err(format!("recovery {id} started automatically although {why}"));
                 }
             }
             _ => {}

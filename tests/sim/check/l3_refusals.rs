@@ -1,8 +1,8 @@
-//! L3, P7: a refusal is heard of within two seconds. An operator is told; and where a majority's verdicts ask for a
-//! failover and nothing is begun, the log says why.
+//! L3, P7: a refusal is reported within two seconds. An operator gets a response, and if a majority of
+//! verdicts calls for a failover that does not start, the log records why.
 //!
-//! Asked while all is calm only: no way is harmed, every voter runs, nobody else came to lead. What a cut or a paused
-//! node keeps from everybody is not a refusal.
+//! This is checked only while the group is stable: no network fault is active, every voter runs, and the
+//! leader is unchanged. A delay caused by a partition or a stalled node is not a refusal.
 
 use quorate::core::{
     analysis::{Class, Finding, PrimarySign, Verdict},
@@ -13,18 +13,18 @@ use quorate::core::{
 use super::Check;
 use crate::{fleet::Process, raft::Load, trace::Event, world::World};
 
-/// Within this long, milliseconds.
+/// Time limit for reporting a refusal.
 const WITHIN_MS: u64 = 2_000;
 
-/// See above.
 #[derive(Default)]
 pub struct Refusals {
-    /// Who leads, and since when all is calm, true time.
+    /// The leader, and since when the group has been stable.
     calm: Option<(u64, u64)>,
-    /// The primary's process is gone, or about to go: since when a failover is asked for, and nothing hinders an answer.
+    /// Since when a stable majority has called for a failover of a primary that is down or shutting down.
     asked_since: Option<u64>,
-    /// Whether anything was said or done about this failure: it is over when the primary is there again, a node calls it
-    /// healthy, and no majority says otherwise. One that wakes with what it knew before ends nothing.
+    /// Whether this failure has led to a recovery or a logged refusal. It is reset when the primary is back,
+    /// a node reports it healthy, and no majority disagrees. A stale verdict from a node that was stalled
+    /// does not reset it.
     said: bool,
 }
 
@@ -41,7 +41,7 @@ impl Check for Refusals {
             && *after_ms > WITHIN_MS
             && self.calm.is_some_and(|(_, since)| at - since >= *after_ms)
         {
-            return Err(format!("{request} is refused after {after_ms} ms: {what}"));
+            return Err(format!("{request} was refused only after {after_ms} ms: {what}"));
         }
         if !is_dead(world) || self.said || self.calm.is_none() || !is_asked_for(world) {
             self.asked_since = None;
@@ -52,13 +52,15 @@ impl Check for Refusals {
             return Ok(());
         }
         self.said = true;
-        Err(format!("a majority has asked for a failover for {late} ms, and nothing says why there is none"))
+        Err(format!(
+            "a majority has called for a failover for {late} ms, but none started and no reason was logged"
+        ))
     }
 }
 
 impl Refusals {
     fn look_around(&mut self, at: u64, event: &Event, world: &World) {
-        // A cut may have come and gone since the event before.
+        // A partition may have started and ended since the previous event.
         if matches!(event, Event::Fault { .. } | Event::FaultOver { .. }) {
             (self.calm, self.asked_since) = (None, None);
         }
@@ -77,33 +79,37 @@ fn is_healthy(event: &Event) -> bool {
     matches!(&command.change, Change::ReportVerdict { verdict } if verdict.finding == Finding::Healthy)
 }
 
-/// A start, whatever came of it, or the reason why there is none.
+/// Returns whether the event commits a recovery start (even a rejected one) or a refusal.
 fn says(event: &Event) -> bool {
     let Event::Committed { entry, .. } = event else { return false };
     let Load::Command(command) = &entry.load else { return false };
     matches!(command.change, Change::StartRecovery(_) | Change::Note { kind: EventKind::RecoveryRefused, .. })
 }
 
-/// From its shutdown on: nodes see that, and a reason may be told before the process is gone.
+/// Returns whether the primary is down or shutting down. Nodes notice a shutdown and may log a refusal before
+/// the process exits.
 fn is_dead(world: &World) -> bool {
     let gone = |no| matches!(world.fleet.server(no).process, Process::Down | Process::Leaving(_));
     world.primary().is_some_and(gone)
 }
 
-/// The log holds a majority's verdicts that need no more, nobody doubts them, and no recovery runs.
+/// Returns whether the log has conclusive failure verdicts from a majority, no verdict holds them up, and no
+/// recovery is running.
 fn is_asked_for(world: &World) -> bool {
     let idle = world.group.state.clusters.values().any(|cluster| cluster.slot.is_none());
     let doubted = voices(world).iter().any(|verdict| doubts(verdict)) && !is_majority(world, is_hard);
     idle && is_majority(world, asks) && !doubted
 }
 
-/// Asks, and hard evidence is nobody's to doubt.
+/// Returns whether the verdict calls for a failover with hard evidence, which other nodes' doubts cannot hold
+/// up.
 fn is_hard(verdict: &Verdict, cluster: &Cluster) -> bool {
     asks(verdict, cluster) && verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard)
 }
 
-/// It has an answer; or is refused, and has heard of a replica that still receives: that holds a majority up whose evidence is
-/// soft, until the replica's next heartbeat is overdue, and is no refusal.
+/// Returns whether the node reaches the primary, or cannot connect but knows a replica that still receives
+/// from it. That holds up a majority with soft evidence until the replica's next heartbeat is overdue, and is
+/// not a refusal.
 fn doubts(verdict: &Verdict) -> bool {
     match &verdict.finding {
         Finding::Healthy => true,
@@ -114,31 +120,31 @@ fn doubts(verdict: &Verdict) -> bool {
     }
 }
 
-/// Whether the log holds such verdicts of a majority.
-fn is_majority(world: &World, such: fn(&Verdict, &Cluster) -> bool) -> bool {
+/// Returns whether a majority of the voters' verdicts satisfies `predicate`.
+fn is_majority(world: &World, predicate: fn(&Verdict, &Cluster) -> bool) -> bool {
     let state = &world.group.state;
     let Some(cluster) = state.clusters.values().next() else { return false };
-    let number = voices(world).iter().filter(|verdict| such(verdict, cluster)).count();
+    let number = voices(world).iter().filter(|verdict| predicate(verdict, cluster)).count();
     number > state.voters.len() / 2
 }
 
-/// The voters' verdicts on the cluster.
+/// Returns the voters' verdicts on the cluster.
 fn voices(world: &World) -> Vec<&Verdict> {
     let state = &world.group.state;
     let verdicts = state.clusters.keys().next().and_then(|cluster| state.verdicts.get(cluster));
-    let of = |(node, incarnation): (&u64, &String)| {
+    let verdict_of = |(node, incarnation): (&u64, &String)| {
         verdicts?.get(node).filter(|verdict| &verdict.incarnation == incarnation)
     };
-    state.voters.iter().filter_map(of).collect()
+    state.voters.iter().filter_map(verdict_of).collect()
 }
 
-/// The primary failed, as far as that node knows.
+/// Returns whether the verdict reports a failure of the current primary.
 fn says_dead(verdict: &Verdict, cluster: &Cluster) -> bool {
     let about = verdict.epoch == cluster.epoch && Some(&verdict.subject) == cluster.primary.as_ref();
     about && verdict.failure().is_some_and(|(class, ..)| class == Class::Primary)
 }
 
-/// And the verdict needs no more.
+/// Returns whether the verdict reports a failure of the primary with conclusive evidence.
 fn asks(verdict: &Verdict, cluster: &Cluster) -> bool {
     let enough =
         verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard || evidence.urgent_round_done);

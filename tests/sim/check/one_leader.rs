@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use super::Check;
 use crate::{trace::Event, world::World};
 
-/// See above.
 #[derive(Default)]
 pub struct OneLeader {
     leaders: BTreeMap<u64, u64>,

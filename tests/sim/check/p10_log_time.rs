@@ -1,14 +1,14 @@
-//! P10, I6: log time is elapsed time. It never goes back, and never runs ahead of true time by more than the clocks do:
-//! a block lasts longer than it says, never shorter, whatever a wall clock jumps.
+//! P10, I6: log time measures elapsed time. It never goes backwards and never gains on simulated time by more
+//! than the clock drift. A cooldown can therefore last longer than stated but never shorter, however a wall
+//! clock jumps.
 
 use super::Check;
 use crate::{raft::Load, trace::Event, world::World};
 
-/// Clocks that are 5 % fast, and what a message takes.
+/// Allowance for clocks that run 5 % fast, and for message delay.
 const SLACK_PERCENT: u64 = 6;
 const SLACK_MS: u64 = 200;
 
-/// See above.
 #[derive(Default)]
 pub struct LogTime {
     log_ms: u64,
@@ -28,14 +28,14 @@ impl Check for LogTime {
             return Err(format!("log time goes back from {} to {log_ms}", self.log_ms));
         }
         self.log_ms = log_ms;
-        // The first one was stamped when it was proposed, however late it is committed.
+        // The first command got its timestamp when it was proposed, however late it is committed.
         let stamped =
             || world.proposed.get(&(command.node, command.term, command.at_ms)).copied().unwrap_or(at);
         let (first_at, first_log) = *self.last.get_or_insert_with(|| (stamped(), log_ms));
         let allowed = (at - first_at) * (100 + SLACK_PERCENT) / 100 + SLACK_MS;
         if log_ms - first_log > allowed {
             let gone = log_ms - first_log;
-            return Err(format!("{gone} ms of log time in {} ms of true time", at - first_at));
+            return Err(format!("log time advanced by {gone} ms in {} ms of simulated time", at - first_at));
         }
         Ok(())
     }

@@ -1,19 +1,18 @@
-//! P11: a server is who it is bound to be, not who answers at its address. Nothing is changed on another, it is not promoted,
-//! and it says nothing in the bound one's name.
+//! P11: a server is identified by its recorded identity, not by its address. An impostor (a different server
+//! at that address) is never changed or promoted, and its responses are never used as evidence.
 
 use quorate::core::{analysis::ReplicaSign, replicated::Change};
 
 use super::{Check, account::done, p1_permitted::changes};
 use crate::{fleet::ServerNo, trace::Event, world::World};
 
-/// What was read before it came is out of date after this, milliseconds: a replica is looked at each two seconds at most, its
-/// facts count for three looks and a second, and a verdict that rests on them for two more.
+/// Time after which data read before an impostor appeared has expired. A replica is probed at least every two
+/// seconds, its facts are valid for three probes plus a second, and a verdict based on them for two more.
 const OUTDATED_MS: u64 = 10_000;
 
-/// See above.
 #[derive(Default)]
 pub struct IdentityNotAddress {
-    /// Told once for each stranger.
+    /// Impostors already reported, so that each is reported once.
     told: Vec<(ServerNo, u64)>,
 }
 
@@ -27,13 +26,13 @@ impl Check for IdentityNotAddress {
         let Some((_, command, id)) = done(event) else { return Ok(()) };
         match &command.change {
             Change::StartRecovery(start) => {
-                // What a node said long ago is in the record and counts no more.
-                let said = start.evidence.iter().filter_map(|dated| {
+                // The record may contain old verdicts, so each is judged by the time at which it was made.
+                let dated_evidence = start.evidence.iter().filter_map(|dated| {
                     let (_, _, evidence) = dated.verdict.failure()?;
                     Some((at.saturating_sub(dated.age_ms), evidence))
                 });
-                let signs =
-                    said.flat_map(|(at, evidence)| evidence.replicas.iter().map(move |sign| (at, sign)));
+                let signs = dated_evidence
+                    .flat_map(|(at, evidence)| evidence.replicas.iter().map(move |sign| (at, sign)));
                 let heard = signs.filter(|(_, (_, sign))| *sign != ReplicaSign::Unreachable);
                 for (at, (server, sign)) in heard {
                     let mut clusters = world.group.state.clusters.values();
@@ -41,7 +40,7 @@ impl Check for IdentityNotAddress {
                     let no = member.and_then(|member| world.server_at(&member.address));
                     if let Some(no) = no.filter(|no| is_old(world, *no, at)) {
                         return Err(format!(
-                            "a stranger at server {} is heard in recovery {id}: {sign:?}",
+                            "an impostor at server {} was used as evidence in recovery {id}: {sign:?}",
                             no.0
                         ));
                     }
@@ -54,11 +53,11 @@ impl Check for IdentityNotAddress {
                     return Ok(());
                 };
                 let Some(no) = world.server_at(&decision.candidate.address) else { return Ok(()) };
-                // Committed late it rests on what was read before it was proposed.
+                // A late commit is based on what was read before it was proposed.
                 let key = (command.node, command.term, command.at_ms);
                 let proposed = world.proposed.get(&key).copied().unwrap_or(at);
                 match is_old(world, no, proposed) {
-                    true => Err(format!("a stranger at server {} is published as primary", no.0)),
+                    true => Err(format!("an impostor at server {} was published as the primary", no.0)),
                     false => Ok(()),
                 }
             }
@@ -77,7 +76,7 @@ impl IdentityNotAddress {
                 self.told.push((stranger.server, stranger.since));
                 let bound = world.bound_at(stranger.server).map(ToString::to_string).unwrap_or_default();
                 return Err(format!(
-                    "{change:?} was carried out on {}, which stands at server {} in the place of {bound}",
+                    "{change:?} was executed on {}, an impostor at server {}, instead of on {bound}",
                     server.spec.identity(),
                     stranger.server.0
                 ));
@@ -87,7 +86,8 @@ impl IdentityNotAddress {
     }
 }
 
-/// Whether a stranger has stood there for so long that nothing of before counts any more.
+/// Returns whether an impostor has been at the address for so long that all earlier probe results have
+/// expired.
 fn is_old(world: &World, no: ServerNo, at: u64) -> bool {
     world.strangers.since(no).is_some_and(|since| since + OUTDATED_MS < at)
 }

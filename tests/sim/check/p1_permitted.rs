@@ -1,5 +1,5 @@
-//! P1, P7, I1, I4: every statement of a step that changes a server rests on an entry that is in the log, was applied by the
-//! node that sends it, names that server, and still allows it; and is sent while its permit holds.
+//! P1, P7, I1, I4: every statement that changes a server is authorized by a committed log entry that the
+//! sending node has applied, is sent to the intended server, and is sent before its permit expires.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,9 @@ use crate::{
     world::World,
 };
 
-/// See above.
 #[derive(Default)]
 pub struct Permitted {
-    /// Indexes of the entries that allow steps, and took effect.
+    /// Indexes of the applied entries that authorize steps.
     allowed: BTreeSet<u64>,
 }
 
@@ -34,15 +33,18 @@ impl Check for Permitted {
             return Ok(());
         };
         let Some(change) = statements.iter().find(|statement| changes(statement)) else { return Ok(()) };
-        let who = format!("node {node} sends {change:?} ({action}) to server {}", server.0);
+        let context = format!("node {node} sends {change:?} ({action}) to server {}", server.0);
         if !in_time {
-            return Err(format!("{who} after its permit has expired"));
+            return Err(format!("{context} after its permit has expired"));
         }
         let applied = world.applied(*node);
         if permit.log_index == 0 || applied < permit.log_index {
-            return Err(format!("{who} under log index {}, and has applied {applied}", permit.log_index));
+            return Err(format!(
+                "{context} under log index {}, but has applied only {applied}",
+                permit.log_index
+            ));
         }
-        // Whoever leads, as a read barrier of its term confirms, ends the sessions of those before it.
+        // A leader whose term a read barrier has confirmed may kill its predecessors' sessions.
         let ends_sessions = |statement: &&Statement| matches!(statement, Statement::KillConnection(_));
         let is_clearing = *action == "kill_predecessors"
             && statements
@@ -51,9 +53,9 @@ impl Check for Permitted {
                 .all(|statement| ends_sessions(&statement));
         let is_upkeep = permit.recovery.starts_with("care of ") && is_reconciling(statements);
         if !is_clearing && !is_upkeep && !self.allowed.contains(&permit.log_index) {
-            return Err(format!("{who} under log index {}, which allows nothing", permit.log_index));
+            return Err(format!("{context} under log index {}, which authorizes nothing", permit.log_index));
         }
-        is_member(world, *server, &target.0).map_err(|why| format!("{who}: {why}"))
+        is_member(world, *server, &target.0).map_err(|why| format!("{context}: {why}"))
     }
 }
 
@@ -67,7 +69,7 @@ fn is_reconciling(statements: &[Statement]) -> bool {
     })
 }
 
-/// What a session sets for itself, asks or marks changes no server.
+/// Returns whether the statement changes a server. Session settings, queries and session locks do not.
 pub fn changes(statement: &Statement) -> bool {
     !matches!(
         statement,
@@ -90,8 +92,8 @@ pub fn changes(statement: &Statement) -> bool {
     )
 }
 
-/// Only these allow a change: a start, a publication and the end of a recovery whose candidate may take writes (each issues
-/// a standing order), a standing order by itself, an operation, the call of a witness. One that was refused allows nothing (P7).
+/// Returns whether the change authorizes steps. A publication, and the end of a recovery whose candidate may
+/// be writable, do so because each creates a pending fence. A refused command authorizes nothing (P7).
 fn allows(change: &Change) -> bool {
     matches!(
         change,

@@ -1,6 +1,7 @@
-//! P2, P12, I2, I3: an automatic recovery starts only on the verdicts of a majority of the voters, each its own, of the
-//! incarnation that votes, about this primary and epoch; and each of those nodes has really failed to hear it: refused
-//! or cut off, or silent for as long as policy says and through an urgent round besides.
+//! P2, P12, I2, I3: an automatic recovery starts only on verdicts from a majority of the voters. Each verdict
+//! comes from the voting incarnation and is about this primary and epoch. Each of those nodes really failed
+//! to reach the primary: it was refused or disconnected, or got no response for the time set in the policy
+//! and in an urgent probe round.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,9 @@ use quorate::core::{
 use super::{Check, account::done};
 use crate::{fleet::ServerNo, prober::LastSeen, trace::Event, world::World};
 
-/// How long ago what a verdict rests on may lie, besides its age: rounds, a leader's delay, milliseconds.
+/// Allowance, beyond a verdict's age, for probe rounds and the leader's delay.
 const LATE_MS: u64 = 6_000;
 
-/// See above.
 pub struct Majority;
 
 impl Check for Majority {
@@ -29,7 +29,7 @@ impl Check for Majority {
         if start.kind != Kind::Failover || id != index {
             return Ok(());
         }
-        // What it rests on was seen before it was proposed, however late it was committed.
+        // The evidence was gathered before the proposal, however late it was committed.
         let proposed = world.proposed.get(&(command.node, command.term, command.at_ms)).copied();
         let proposed = proposed.unwrap_or(at);
         let state = &world.group.state;
@@ -39,7 +39,7 @@ impl Check for Majority {
             let votes = state.voters.get(&verdict.node) == Some(&verdict.incarnation);
             let about = verdict.epoch == start.epoch && verdict.subject == start.subject;
             let fresh = dated.age_ms <= state.policy.verdict_fresh_for_ms;
-            // Silence counts only where it went on through an urgent round.
+            // Silence counts only if it lasted through an urgent round.
             let fails = verdict.failure().is_some_and(|(class, _, evidence)| {
                 class == start.class && (evidence.hard || evidence.urgent_round_done)
             });
@@ -51,12 +51,14 @@ impl Check for Majority {
         let need = state.voters.len() / 2 + 1;
         match nodes.len() >= need {
             true => Ok(()),
-            false => Err(format!("recovery {id} starts on the word of {nodes:?}, {need} voters are needed")),
+            false => Err(format!(
+                "recovery {id} started on the verdicts of {nodes:?}, but {need} voters are needed"
+            )),
         }
     }
 }
 
-/// `at`: when the start was proposed that names it, true time.
+/// Checks a verdict against what its node really observed. `at` is when the recovery was proposed.
 fn saw(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), String> {
     let verdict = &dated.verdict;
     let Some((_, member)) = world.group.state.find_server(&verdict.subject.0).ok() else { return Ok(()) };
@@ -65,18 +67,18 @@ fn saw(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), String> {
     let hard = verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard);
     let since = at.saturating_sub(dated.age_ms + LATE_MS);
     let silence = world.group.state.policy.silence_ms * 9 / 10;
-    // Another server answered there meanwhile: that one's silence is not the primary's, which is gone for longer.
+    // An impostor has been responding at the address, so the real primary has been gone for long enough.
     if world.strangers.since(ServerNo(server)).is_some_and(|since| at >= since + silence) {
         return Ok(());
     }
     let LastSeen { answered, gone, gaps, silent_round } = seen;
-    // What another server said in its place was not its answer.
+    // An impostor's response does not count as the primary's.
     let answered = answered.filter(|answered| !world.strangers.stood(ServerNo(server), *answered));
     let heard_nothing = answered.is_none_or(|answered| at >= answered + silence)
         || gaps.iter().flatten().any(|(ended, ms)| *ended >= since && *ms >= silence);
     let turned_away = gone.is_some_and(|gone| gone >= since);
-    // A round holds as long as there was no answer after it; what was heard after the proposal ends a silence, and undoes
-    // nothing.
+    // A silent round stays valid until the next response. A response after the proposal ends the silence, but
+    // does not invalidate the proposal.
     let within =
         |round: u64| gaps.iter().flatten().any(|(ended, ms)| *ended >= since && round + ms >= *ended);
     let unanswered =
@@ -84,6 +86,6 @@ fn saw(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), String> {
     let asked_urgently = silent_round.is_some_and(unanswered);
     match turned_away || (!hard && heard_nothing && asked_urgently) {
         true => Ok(()),
-        false => Err(format!("node {} says {}, and has seen {seen:?}", verdict.node, verdict.label())),
+        false => Err(format!("node {} reported {}, but observed {seen:?}", verdict.node, verdict.label())),
     }
 }

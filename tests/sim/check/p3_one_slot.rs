@@ -1,5 +1,6 @@
-//! P3, I5: one recovery or operation a cluster at a time, superseded only where its holder was given up; and after a
-//! completed automatic one no other starts by itself before its block is over or lifted.
+//! P3, I5: a cluster has at most one recovery at a time, which can be superseded only after it was aborted.
+//! After a successful automatic failover, no other starts until the cooldown has expired or been
+//! acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +19,10 @@ struct Account {
     blocked_until: u64,
 }
 
-/// See above.
 #[derive(Default)]
 pub struct OneSlot {
     clusters: BTreeMap<ClusterId, Account>,
-    /// Which cluster a recovery is of.
+    /// The cluster of each recovery.
     of: BTreeMap<u64, ClusterId>,
     log_ms: u64,
 }
@@ -36,20 +36,22 @@ impl Check for OneSlot {
         let Some((index, command, id)) = done(event) else { return Ok(()) };
         self.log_ms = self.log_ms.max(command.at_ms);
         match &command.change {
-            // A repeated request takes no effect again: its outcome names the first one.
+            // A repeated request has no second effect: its outcome has the id of the first.
             Change::StartRecovery(start) if id == index => {
                 self.of.insert(id, start.cluster.clone());
                 let account = self.clusters.entry(start.cluster.clone()).or_default();
                 if let Some((holder, given_up)) = account.running
                     && (!given_up || start.kind == Kind::Switchover)
                 {
-                    return Err(format!("recovery {id} starts while {holder} holds the slot"));
+                    return Err(format!("recovery {id} started while {holder} holds the recovery lock"));
                 }
                 account.running = Some((id, false));
                 account.kind = Some(start.kind);
                 if start.kind == Kind::Failover && self.log_ms < account.blocked_until {
                     let left = account.blocked_until - self.log_ms;
-                    return Err(format!("recovery {id} starts by itself {left} ms before the block is over"));
+                    return Err(format!(
+                        "recovery {id} started automatically {left} ms before the cooldown expired"
+                    ));
                 }
             }
             Change::BeginUndo { recovery, .. } => {
@@ -65,7 +67,11 @@ impl Check for OneSlot {
                 let account = self.account(*recovery)?;
                 match account.running {
                     Some((holder, _)) if holder == *recovery => account.running = None,
-                    other => return Err(format!("recovery {recovery} ends while the slot holds {other:?}")),
+                    other => {
+                        return Err(format!(
+                            "recovery {recovery} ended while the recovery lock is held by {other:?}"
+                        ));
+                    }
                 }
                 if *ending == Ending::Succeeded && account.kind == Some(Kind::Failover) {
                     account.blocked_until = log_ms + block_ms;

@@ -1,5 +1,6 @@
-//! P4: an automatic recovery whose first side effect is not in the log is executed only by the process that proposed it,
-//! soon after it did; a late commit or another leader gathers fresh verdicts first.
+//! P4: an automatic recovery with no side effect in the log yet is executed only by the process that proposed
+//! it, and only soon after the proposal. After a late commit or a leader change, fresh verdicts are gathered
+//! first.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +9,18 @@ use quorate::core::replicated::{Change, Kind};
 use super::{Check, account::done};
 use crate::{trace::Event, world::World};
 
-/// What a fast or slow clock may add to `start_within`, milliseconds; and between commit and step the node asks once more
-/// whether it leads, for as long as that takes.
+/// Allowance on top of `start_within` for clock drift, and for the leadership check between the commit and
+/// the first step.
 const MARGIN_MS: u64 = 150;
 
 struct Begun {
     proposer: u64,
-    /// How long it took to be committed, true milliseconds.
+    /// Time from proposal to commit, in simulated milliseconds.
     late: u64,
-    /// A takeover brought verdicts, or a side effect is in the log.
+    /// A takeover supplied fresh verdicts, or a side effect is in the log.
     proven: bool,
 }
 
-/// See above.
 #[derive(Default)]
 pub struct BeginsFresh {
     begun: BTreeMap<u64, Begun>,
@@ -39,7 +39,7 @@ impl Check for BeginsFresh {
         }
         let Some((index, command, id)) = done(event) else { return Ok(()) };
         match &command.change {
-            // One that takes the slot of another waits for that one's last step.
+            // A recovery that supersedes another waits for that one's last step.
             Change::StartRecovery(start) if id == index && start.kind == Kind::Failover => {
                 let proposed = world.proposed.get(&(command.node, command.term, command.at_ms));
                 let supersedes =

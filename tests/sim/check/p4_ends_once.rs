@@ -1,5 +1,5 @@
-//! P4, I8: every recovery that started ends exactly once, and its end is in the audit trail exactly once. That none is
-//! left running is `converges`.
+//! P4, I8: every recovery that started ends exactly once, and the audit log records its end exactly once.
+//! `converges` checks that none is left running.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,6 @@ use quorate::core::replicated::{Change, EventKind, Phase};
 use super::{Check, account::done};
 use crate::{trace::Event, world::World};
 
-/// See above.
 #[derive(Default)]
 pub struct EndsOnce {
     ended: BTreeMap<u64, bool>,
@@ -35,7 +34,10 @@ impl Check for EndsOnce {
             | Change::DecidePromotion { recovery, .. }
                 if self.ended.get(recovery) != Some(&false) =>
             {
-                return Err(format!("{} of recovery {recovery}, which runs no more", command.change.name()));
+                return Err(format!(
+                    "{} for recovery {recovery}, which is not running",
+                    command.change.name()
+                ));
             }
             _ => {}
         }
@@ -44,14 +46,17 @@ impl Check for EndsOnce {
 
     fn end(&mut self, world: &World) -> Result<(), String> {
         for (id, ended) in &self.ended {
-            let told = world.group.state.audit.iter();
-            let told = told.filter(|e| e.kind == EventKind::RecoveryEnded && e.recovery == Some(*id)).count();
-            if told != usize::from(*ended) {
-                return Err(format!("the audit trail tells the end of recovery {id} {told} times"));
+            let logged = world.group.state.audit.iter();
+            let logged =
+                logged.filter(|e| e.kind == EventKind::RecoveryEnded && e.recovery == Some(*id)).count();
+            if logged != usize::from(*ended) {
+                return Err(format!("the audit log records the end of recovery {id} {logged} times"));
             }
             let record = world.group.state.recoveries.get(id);
             if record.is_some_and(|record| (record.phase == Phase::Ended) != *ended) {
-                return Err(format!("the record of recovery {id} does not say whether it ended"));
+                return Err(format!(
+                    "the record of recovery {id} disagrees with the log about whether it ended"
+                ));
             }
         }
         Ok(())

@@ -1,6 +1,7 @@
-//! P4, P5: no step of a recovery is begun before it is taken over; and nothing sent in an older term reaches a server
-//! from which a later owner has seen the other nodes' sessions gone. What is sent over a session that the server has
-//! ended lands nowhere: its sender has not heard of the end yet, and its permit, which is older, still holds.
+//! P4, P5: a new leader starts no step of a recovery before taking it over. Nothing sent in an older term
+//! reaches a server on which a later owner has verified that the other nodes' sessions are gone. Sending over
+//! a session that the server has closed is harmless: the sender has not noticed yet, and its older permit is
+//! still valid.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,9 @@ use crate::{
     world::World,
 };
 
-/// See above.
 #[derive(Default)]
 pub struct OneOwner {
-    /// By whom, and in which term, the sessions of all others were last seen gone.
+    /// By server: the node that last verified that all other nodes' sessions were gone, and its term.
     cleared: BTreeMap<ServerId, (u64, u64)>,
 }
 
@@ -40,8 +40,8 @@ impl Check for OneOwner {
             {
                 match self.cleared.get(target) {
                     Some((by, term)) if by != node && permit.term < *term => Err(format!(
-                        "node {node} sends {action} in term {}, over a session that lives, to a server from which node \
-                         {by} has seen it gone in term {term}",
+                        "node {node} sent {action} in term {} over a live session, although node \
+                         {by} verified in term {term} that the session was gone",
                         permit.term
                     )),
                     _ => Ok(()),
@@ -52,7 +52,8 @@ impl Check for OneOwner {
     }
 }
 
-/// The recovery that a permit names; standing orders and witnesses have names of their own.
+/// Returns the recovery that a permit is for. Permits for rejoin tasks and canary restarts have non-numeric
+/// names.
 fn recovery(permit: &Permitted) -> Option<u64> {
     permit.recovery.parse().ok()
 }
@@ -61,7 +62,8 @@ fn owned(world: &World, node: u64, permit: &Permitted) -> Result<(), String> {
     let Some(id) = recovery(permit) else { return Ok(()) };
     let owner = world.reads(node, |state| state.recoveries.get(&id).map(|recovery| recovery.owner));
     match owner.flatten() {
-        // The other way round it is about to be stopped: it has just heard of a newer leader.
+        // If the owner's term is the newer one, the node has just learned of a new leader and is about to
+        // stop.
         Some((_, term)) if term < permit.term => Err(format!(
             "node {node} begins a step of recovery {id} in term {} and has not taken it over from term {term}",
             permit.term

@@ -1,6 +1,7 @@
-//! P5, I13: revoked, and the fence attempted, before decided; drained before the point of no return; that and the ackers
-//! before writable; a write proven before published; published before the rest is re-pointed. A switchover fences before it
-//! decides.
+//! P5, I13: the phases of a recovery happen in order. Receivers are stopped and the fence is attempted before
+//! the decision. The candidate catches up before the point of no return, and has its semi-sync replicas
+//! before it becomes writable. A test write precedes the publication, which precedes repointing the other
+//! replicas. In a switchover the old primary is read-only before the decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,22 +20,21 @@ use crate::{
     world::World,
 };
 
-/// Steps of one name on one server for one recovery.
+/// A set of (recovery, step name, server).
 type Steps = BTreeSet<(u64, &'static str, ServerId)>;
 
-/// See above.
 #[derive(Default)]
 pub struct Barriers {
-    /// Steps that began: what they are to bring about is done, or unknown by its deadline.
+    /// Steps that have started. Each either completes or has an unknown outcome at its deadline.
     begun: Steps,
-    /// When a node last wanted a session to a server, true time, and no step of its began there since: each step begins with
-    /// its session, and gets no further where the server cannot be reached.
+    /// When a node last tried to open a session to a server without a step starting afterwards. Every step
+    /// first opens its session, and gets no further if the server is unreachable.
     wanted: BTreeMap<(u64, ServerId), u64>,
-    /// When each recovery started, true time.
+    /// Start time of each recovery.
     started: BTreeMap<u64, u64>,
     /// Steps that were done.
     done: Steps,
-    /// Who follows the candidate, by recovery.
+    /// Servers that were repointed, by recovery.
     followers: BTreeMap<u64, BTreeSet<ServerId>>,
 }
 
@@ -71,7 +71,8 @@ impl Check for Barriers {
         };
         let Some(recovery) = world.group.state.recoveries.get(recovery) else { return Ok(()) };
         let passed = match change {
-            // Taken out of the group it fences nothing itself, and whom it asked may never have heard it.
+            // A node that was removed from the group fences nothing itself, and its request to the others may
+            // have been lost.
             Change::DecidePromotion { .. } if !world.group.state.voters.contains_key(&command.node) => Ok(()),
             Change::DecidePromotion { .. } => self.decided(recovery),
             Change::RecordIntent { .. } => self.on_candidate(recovery, "drain"),
@@ -87,14 +88,14 @@ impl Barriers {
         self.wanted.remove(&(node, step.target.server.clone()));
         if let Ok(recovery) = permit.recovery.parse() {
             if step.action.name() == "kill_predecessors" {
-                // What one leader saw gone, the next looks for anew.
+                // Each new leader must verify again that the old sessions are gone.
                 self.done.remove(&(recovery, step.action.name(), step.target.server.clone()));
             }
             self.begun.insert((recovery, step.action.name(), step.target.server.clone()));
         }
     }
 
-    /// Whether a step began there, or was tried in vain.
+    /// Returns whether the step started on the server, or connecting to the server was attempted and failed.
     fn tried(&self, recovery: u64, step: &'static str, server: &ServerId) -> bool {
         let since = self.started.get(&recovery).copied().unwrap_or(0);
         let in_vain = self.wanted.iter().any(|((_, to), at)| to == server && *at >= since);
@@ -118,9 +119,10 @@ impl Barriers {
             };
         }
         if !self.tried(id, "fence", &old.server) {
-            return Err(format!("nobody tried to fence {}", old.address));
+            return Err(format!("no node tried to fence {}", old.address));
         }
-        // A successor touches no server on which a predecessor's session may live on: what that one holds is unknown.
+        // A new leader does not touch a server on which a predecessor's session may still exist, because its
+        // effect is unknown.
         let barred = |server: &ServerId| {
             let cleared = (id, "kill_predecessors", server.clone());
             self.begun.contains(&cleared) && !self.done.contains(&cleared)
@@ -128,7 +130,7 @@ impl Barriers {
         let missed = |server: &ServerId| !self.tried(id, "stop_receiver", server) && !barred(server);
         match recovery.revoked.iter().find(|revoked| missed(&revoked.target.server)) {
             None => Ok(()),
-            Some(missed) => Err(format!("{} was never revoked", missed.target.address)),
+            Some(missed) => Err(format!("the receiver of {} was never stopped", missed.target.address)),
         }
     }
 
@@ -165,14 +167,15 @@ impl Barriers {
                     }
                     _ => false,
                 };
-                // An undo: whom it followed, it may follow again.
+                // A rollback may point the replica back to its previous source.
                 if statements.iter().any(back) { Ok(()) } else { pointed(recovery, target) }
             }
             _ => Ok(()),
         }
     }
 
-    /// Under semi-sync: its source side is on, and as many as a commit waits for follow the candidate.
+    /// Checks, with semi-sync, that the candidate has the source side enabled and as many replicas as a
+    /// commit waits for.
     fn ackers_follow(&self, recovery: &Recovery) -> Result<(), String> {
         let Some(decision) = &recovery.decision else { return Ok(()) };
         let Some(acks) = decision.semi_sync_acks else { return Ok(()) };
@@ -191,7 +194,8 @@ impl Barriers {
 
 fn writable(world: &World, recovery: &Recovery, server: ServerNo, target: &ServerId) -> Result<(), String> {
     if !world.fleet.server(server).runs() || world.strangers.since(server).is_some() {
-        // It lands nowhere (what the server held may be lost by now), or on another server, which refuses it (P11).
+        // The statement reaches either no server (which may have lost data by now) or an impostor, which
+        // rejects it (P11).
         return Ok(());
     }
     let Some(decision) = &recovery.decision else { return Err("writable before a decision".into()) };

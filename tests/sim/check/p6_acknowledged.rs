@@ -1,8 +1,8 @@
-//! P6, I12, I18: under semi-sync in force, no write that was acknowledged to a client is missing on the server that is
-//! published as the primary, unless an operator accepted its loss by name. A switchover loses nothing that the old
-//! primary holds, whatever the durability. And an old primary whose power failure took acknowledged writes is not opened
-//! again by the recovery that saw them elsewhere. What it does to the numbers of what it lost when it goes on by itself is
-//! its own doing.
+//! P6, I12, I18: while semi-sync is in force, the published primary has every write that was acknowledged to
+//! a client, unless an operator explicitly accepted the loss. A switchover loses nothing that the old primary
+//! has, whatever the durability. If an old primary lost acknowledged writes in a power failure, a recovery
+//! that saw them on a replica does not make it writable again. Quorate is not responsible if such a server
+//! resumes by itself and reuses the lost GTIDs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,23 +24,24 @@ use crate::{
     world::World,
 };
 
-/// See above.
 #[derive(Default)]
 pub struct Acknowledged {
     /// Rows acknowledged by each server, in order.
     rows: BTreeMap<ServerNo, Vec<u64>>,
-    /// What each of them was written in: its number, where its server loses it and gives that away before it acknowledges
-    /// anew.
+    /// The transaction of each acknowledged row. Its GTID is needed if the server loses the transaction and
+    /// reuses the GTID.
     written: BTreeMap<u64, Arc<Txn>>,
-    /// Somebody made a time-out finite: what was acknowledged since is not protected, and nobody may know it yet.
+    /// A fault made the semi-sync timeout finite. Later writes are unprotected, possibly before the product
+    /// can notice.
     tampered: bool,
-    /// A power failure may have taken a binlog's end: the same numbers then stand for other transactions elsewhere.
+    /// A power failure may have truncated a binlog, so one GTID can mean different transactions on different
+    /// servers.
     renumbered: bool,
-    /// Who has acknowledged something since the last power failure.
+    /// Servers that have acknowledged a write since the last power failure.
     went_on: BTreeSet<ServerNo>,
     /// Replicas that were read when their receivers were stopped, by recovery.
     read: BTreeSet<(u64, ServerNo)>,
-    /// When candidates were last seen to hold what they must.
+    /// When each candidate was last verified to have the required transactions.
     proven: BTreeMap<ServerNo, u64>,
 }
 
@@ -67,7 +68,7 @@ impl Check for Acknowledged {
                 let server = world.server_at(&step.target.address);
                 self.read.extend(permit.recovery.parse().ok().zip(server));
             }
-            // What its machine loses behind that may be lost unseen.
+            // The product cannot notice data that the machine loses after this point.
             Event::StepBegan { step, .. }
                 if ["make_writable", "verify_write"].contains(&step.action.name()) =>
             {
@@ -91,7 +92,8 @@ impl Check for Acknowledged {
 }
 
 impl Acknowledged {
-    /// A primary that lost its last rows and goes on by itself acknowledges anew under their numbers.
+    /// Records an acknowledged row. Forgets rows that the server lost in a power failure, because it now
+    /// reuses their GTIDs.
     fn acknowledged(&mut self, server: ServerNo, row: u64, world: &World) {
         let log = &world.fleet.server(server).log;
         if let Some(txn) = written_in(row, log) {
@@ -108,7 +110,8 @@ impl Acknowledged {
         recovery.semi_sync.is_some() && !self.tampered && !recovery.waived.contains(&Waiver::Loss)
     }
 
-    /// What it acknowledged and lost stands on a server that this recovery has read.
+    /// Checks that an unfenced old primary lacks no acknowledged row that this recovery could have seen on a
+    /// replica.
     fn opened(&self, old: ServerNo, recovery: &Recovery, world: &World) -> Result<(), String> {
         let log = &world.fleet.server(old).log;
         if !self.is_protected(recovery) || !world.fleet.server(old).switches.read_only {
@@ -116,14 +119,14 @@ impl Acknowledged {
         }
         let holders = self.read.iter().filter(|(id, _)| *id == recovery.id);
         let holders: Vec<&Log> = holders.map(|(_, no)| &world.fleet.server(*no).log).collect();
-        // One that had been writable by itself has given the number away: nothing of what is missing shows.
+        // If the server came back writable and reused the GTID, the loss is not visible in GTID sets.
         let shows = |row: u64, holder: &&Log| holder.holds(row) && !stands_for_another(row, holder, log);
         let lost = |row: &&u64| !log.holds(**row) && holders.iter().any(|holder| shows(**row, holder));
-        let what = || format!("server {} is opened by recovery {}", old.0, recovery.id);
+        let what = || format!("server {} was made writable by recovery {}", old.0, recovery.id);
         self.without(old, lost, what)
     }
 
-    /// Nothing that `old` acknowledged is lost by what was done.
+    /// Fails if any row that `old` acknowledged is `lost`.
     fn without(
         &self,
         old: ServerNo,
@@ -150,12 +153,13 @@ impl Acknowledged {
             return Ok(());
         };
         if [old, new].iter().any(|server| world.strangers.since(*server).is_some()) {
-            // Another has come to that address since it was read (P11).
+            // An impostor has taken over the address since it was read (P11).
             return Ok(());
         }
         let failed = self.proven.get(&new).zip(world.fleet.server(new).power_failed_ms);
         if failed.is_some_and(|(proven, failed)| failed >= *proven) {
-            // Behind the proof, on the way to the publication: docs/failover.md says so.
+            // The power failed between the verification and the publication, a limit that docs/failover.md
+            // describes.
             return Ok(());
         }
         let (here, there) = (&world.fleet.server(old).log, &world.fleet.server(new).log);
@@ -168,8 +172,8 @@ impl Acknowledged {
     }
 }
 
-/// Whether the number under which a row was written here is that of another transaction there, which came first; or waits there
-/// for its acknowledgement.
+/// Returns whether the GTID of the row in `here` is already used in `there`, by a transaction that is
+/// committed or waits for its acknowledgement.
 fn stands_for_another(row: u64, here: &Log, there: &Log) -> bool {
     written_in(row, here).is_some_and(|txn| {
         let given = there.entries().iter().rev().any(|entry| entry.txn.gtid == txn.gtid);
@@ -177,7 +181,7 @@ fn stands_for_another(row: u64, here: &Log, there: &Log) -> bool {
     })
 }
 
-/// The transaction by which a row came into this log.
+/// Returns the transaction in this log that wrote the row.
 fn written_in(row: u64, log: &Log) -> Option<&Arc<Txn>> {
     let is_it = |payload: &Payload| matches!(payload, Payload::Rows(rows) if rows.contains(&row));
     log.entries().iter().rev().map(|entry| &entry.txn).find(|txn| is_it(&txn.payload))

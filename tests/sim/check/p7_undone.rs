@@ -1,5 +1,5 @@
-//! P7: a recovery that stops before its point of no return undoes what it stopped: in the end no replica's receiver stands
-//! because of it, but where it says that this could not be undone.
+//! P7: a recovery that aborts before its point of no return restarts the receivers that it stopped, unless it
+//! reports that it could not.
 
 use quorate::{
     core::{
@@ -16,10 +16,9 @@ use crate::{
     world::World,
 };
 
-/// See above.
 #[derive(Default)]
 pub struct Undone {
-    /// Somebody stops a receiver by hand in this run.
+    /// A fault stops a receiver manually in this run.
     by_hand: bool,
 }
 
@@ -36,16 +35,17 @@ impl Check for Undone {
     fn end(&mut self, world: &World) -> Result<(), String> {
         let state = &world.group.state;
         let Some(cluster) = state.clusters.values().next().filter(|_| !self.by_hand) else { return Ok(()) };
-        // Since the last one that brought a new primary, which re-pointed everybody.
+        // Consider only recoveries after the last successful one, which repointed every replica.
         let ended = state.recoveries.values().rev();
         let since: Vec<&Recovery> =
             ended.take_while(|recovery| recovery.ending != Some(Ending::Succeeded)).collect();
         if since.iter().any(|recovery| recovery.ending == Some(Ending::Failed)) {
-            // Past its point of no return nothing is undone: a person is told.
+            // Nothing is rolled back after the point of no return; the operator is notified instead.
             return Ok(());
         }
-        let said = |address: &str| since.iter().any(|recovery| recovery.reason.contains(address));
-        // Its stop ended unknown and landed later, and that recovery says that it is left to a person; or a move does.
+        let reported = |address: &str| since.iter().any(|recovery| recovery.reason.contains(address));
+        // A recovery or a move may list the server as left to the operator, for example when a stop with an
+        // unknown outcome took effect late.
         let left = |server: &ServerId| {
             state.recoveries.values().any(|r| r.left_behind.iter().any(|(id, _)| id == server))
                 || state.operations.values().any(|operation| is_left_by(&operation.course, server))
@@ -53,26 +53,29 @@ impl Check for Undone {
         let revoked = since.iter().flat_map(|recovery| &recovery.revoked);
         for target in revoked.map(|revoked| &revoked.target) {
             let Some(no) = world.server_at(&target.address) else { continue };
-            let said = said(&target.address.to_string()) || left(&target.server);
-            // That operations end is another check's matter.
+            let reported = reported(&target.address.to_string()) || left(&target.server);
+            // `converges` checks that operations end.
             let mut open = state.operations.values().filter(|operation| !operation.course.ended());
             let is_moving = open.any(|operation| operation.holds().any(|held| *held == target.server));
-            let ours = follows(cluster, &target.server) && !said && !is_moving;
+            let ours = follows(cluster, &target.server) && !reported && !is_moving;
             if ours && stands(world, no) {
-                return Err(format!("the receiver of server {} stands since it was revoked", no.0));
+                return Err(format!(
+                    "the receiver of server {} was stopped by a recovery and never restarted",
+                    no.0
+                ));
             }
         }
         Ok(())
     }
 }
 
-/// Whether the record says that it replicates from the primary, and is in service.
+/// Returns whether the server is recorded as a direct replica of the primary and is in service.
 fn follows(cluster: &Cluster, server: &ServerId) -> bool {
     let member = cluster.members.get(server).filter(|member| member.state == MemberState::Normal);
     cluster.primary.is_some() && member.is_some_and(|member| member.source == cluster.primary)
 }
 
-/// Its receiver was stopped: one that broke by itself has an error.
+/// Returns whether the server's receiver was stopped deliberately. One that failed has an error.
 fn stands(world: &World, no: ServerNo) -> bool {
     let channels = &world.fleet.server(no).channels;
     channels.iter().any(|c| c.receiver == Receiver::Stopped && c.receiver_error.is_none())

@@ -1,12 +1,11 @@
-//! P8, I20: the primary on record is never fenced but under a recovery that runs: not by a node that comes back, not by
-//! a standing order of another epoch.
+//! P8, I20: the recorded primary is fenced only by a running recovery, never by a node that comes back or by
+//! a pending fence from another epoch.
 
 use quorate::core::replicated::{Ending, Recovery};
 
 use super::Check;
 use crate::{fleet::Statement, trace::Event, world::World};
 
-/// See above.
 #[derive(Default)]
 pub struct FailStatic;
 
@@ -27,9 +26,10 @@ impl Check for FailStatic {
             return Ok(());
         }
         let running = permit.recovery.parse().ok().and_then(|id| world.group.state.recoveries.get(&id));
-        // One that failed past its point of no return says that its primary may be fenced, by what was begun before.
-        // Where a fence's fate was unknown, a failover may take its recovery's place; what was sent to a frozen server under
-        // the one goes on when it thaws, while the other replaces that server.
+        // A recovery that failed after its point of no return reports that a fence already under way may
+        // still take effect. If a fence had an unknown outcome, a failover may supersede its recovery.
+        // Statements sent to a frozen server then continue when it thaws, while the failover replaces that
+        // server.
         let replaced = |recovery: &Recovery| {
             let mut running = world.group.state.recoveries.values().filter(|other| other.running());
             running.any(|other| other.supersedes == Some(recovery.id))
@@ -40,7 +40,7 @@ impl Check for FailStatic {
         match running.is_some_and(may) {
             true => Ok(()),
             false => Err(format!(
-                "node {node} fences server {}, the primary, under {}, which does not run",
+                "node {node} fenced the primary, server {}, for {}, which is not a running recovery",
                 server.0, permit.recovery
             )),
         }

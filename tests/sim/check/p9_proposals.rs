@@ -1,5 +1,5 @@
-//! P9: what a proposer is told to be in the log is there, at that index and of that term, and stays there. In tier A the
-//! model log keeps this by construction.
+//! P9: an acknowledged proposal is in the log at the reported index and term, and stays there. Tier A's model
+//! log guarantees this by construction.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,7 +8,6 @@ use quorate::core::replicated::Command;
 use super::Check;
 use crate::{raft::Load, trace::Event, world::World};
 
-/// See above.
 #[derive(Default)]
 pub struct Proposals {
     told: BTreeMap<u64, (u64, Arc<Command>)>,
@@ -33,7 +32,7 @@ impl Check for Proposals {
 fn holds(world: &World, index: u64, term: u64, command: &Command) -> Result<(), String> {
     let name = command.change.name();
     match world.group.entry(index) {
-        None => Err(format!("{name} was acknowledged at log index {index}, which nobody has applied")),
+        None => Err(format!("{name} was acknowledged at log index {index}, which no node has applied")),
         Some(entry) if entry.term == term && entry.load == Load::Command(command.clone()) => Ok(()),
         Some(entry) => Err(format!(
             "{name} was acknowledged at log index {index} of term {term}; there is another entry, of term {}",

@@ -1,9 +1,9 @@
-//! P9, I7: a read barrier that was passed lets a reader see everything that anybody had been told of when it began.
+//! P9, I7: after a read barrier, the reader sees everything that had been acknowledged when the barrier
+//! began.
 
 use super::Check;
 use crate::{trace::Event, world::World};
 
-/// See above.
 pub struct Reads;
 
 impl Check for Reads {

@@ -1,17 +1,16 @@
-//! P9, I9: one vote a node and term, no vote forgotten over a restart, and what was acknowledged to an operator stays in
-//! the log. The model log keeps the first two by construction; this sees that it does. In tier B a vote is what a node
-//! answers, and what a leader was elected by.
+//! P9, I9: a node votes once per term and remembers its vote across restarts, and a change acknowledged to an
+//! operator stays in the log. The model log should guarantee the first two by construction, which this
+//! verifies. In tier B, votes are taken from nodes' responses and from leaders' elections.
 
 use std::collections::BTreeMap;
 
 use super::Check;
 use crate::{raft::Load, trace::Event, world::World};
 
-/// See above.
 #[derive(Default)]
 pub struct Votes {
     votes: BTreeMap<(u64, u64), u64>,
-    /// The newest term in which a directory has voted, by its name.
+    /// The latest term in which each incarnation (data directory) has voted.
     newest: BTreeMap<std::sync::Arc<str>, u64>,
     /// Requests that were acknowledged, with their index.
     acknowledged: BTreeMap<String, u64>,
