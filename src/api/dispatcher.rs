@@ -349,21 +349,14 @@ pub fn found<T>(result: Result<T, Refusal>) -> Result<T, Status> {
     result.map_err(|refusal| refused(&refusal))
 }
 
-/// Resolves a name that may refer to a server or to a whole cluster.
-///
-/// A server id or HOST:PORT comes first, then a cluster id or alias, and a host name without a port last. A
-/// host name never stands for its cluster, even if several servers of that cluster run on the host.
+/// Resolves a name that may refer to a server or to a whole cluster. A host name never stands for its
+/// cluster, even if several servers of that cluster run on the host.
 pub fn find_target<'a>(state: &'a State, name: &str) -> Result<(&'a Cluster, Option<&'a Member>), Refusal> {
-    let is_named = |cluster: &&Cluster| cluster.id.0 == name || cluster.alias.as_deref() == Some(name);
-    match (state.find_server(name), state.clusters.values().find(is_named)) {
-        (Ok((cluster, member)), named)
-            if named.is_none() || member.server.0 == name || name.contains(':') =>
-        {
-            Ok((cluster, Some(member)))
-        }
-        (_, Some(cluster)) => Ok((cluster, None)),
-        (server, None) => {
-            state.find_cluster(name).and(server).map(|(cluster, member)| (cluster, Some(member)))
-        }
-    }
+    let not_a_server = match state.find_server(name) {
+        Ok((cluster, member)) => return Ok((cluster, Some(member))),
+        Err(refusal) => refusal,
+    };
+    let cluster = state.find_cluster(name)?;
+    let is_cluster_name = cluster.id.0 == name || cluster.alias.as_deref() == Some(name);
+    if is_cluster_name { Ok((cluster, None)) } else { Err(not_a_server) }
 }
