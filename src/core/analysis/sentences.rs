@@ -159,9 +159,9 @@ fn primary(d: &Derived<'_>) -> String {
     let address = &d.primary.address;
     match (&d.reach, d.silent_ms) {
         (Reach::Gone { how }, Some(ms)) => {
-            format!("primary {address} is down ({how}, last response {ms} ms ago)")
+            format!("primary {address} is unreachable ({how}, last response {ms} ms ago)")
         }
-        (Reach::Gone { how }, None) => format!("primary {address} is down ({how})"),
+        (Reach::Gone { how }, None) => format!("primary {address} is unreachable ({how})"),
         (Reach::Silent { trouble: Some(why) }, _) => {
             format!("primary {address} has been unreachable for {} ms ({why})", silent_ms(d))
         }
