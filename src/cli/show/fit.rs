@@ -98,22 +98,37 @@ fn lay_out_block(block: &[Line], max_width: Option<usize>, text: &mut String) {
         line.truncate(line.trim_end().len());
         line
     };
-    let too_wide =
-        |line: &Line| !line.count && max_width.is_some_and(|max_width| width(&row(&line.cells)) > max_width);
-    let last_column_below = columns > 1 && block.iter().any(too_wide);
-    for (n, line) in block.iter().enumerate() {
-        let (main, last) = match line.cells.split_last() {
-            Some(((last, _), main)) if last_column_below && !line.count && line.cells.len() == columns => {
-                (main, last.as_str())
-            }
-            _ => (&line.cells[..], ""),
-        };
+    let fits = |kept: usize| {
+        let mut rows = block.iter().filter(|line| !line.count);
+        rows.all(|line| {
+            max_width.is_none_or(|max| width(&row(&line.cells[..kept.min(line.cells.len())])) <= max)
+        })
+    };
+    // Columns that do not fit are printed below each row: the last one on a line of its own, and the others labelled
+    // with their headings. Without headings, only the last column can move.
+    let header = block.first().filter(|line| line.begins);
+    let kept_min = if header.is_some() { 1 } else { (columns - 1).max(1) };
+    let kept = (kept_min..=columns).rev().find(|kept| fits(*kept)).unwrap_or(kept_min);
+    for line in block {
+        let (main, moved) = line.cells.split_at(kept.min(line.cells.len()));
         wrapped(&row(main), max_width, text);
-        // The last column is printed on a line of its own below each row, so its heading is left out.
-        let is_head = n == 0 && line.begins;
-        if !last.is_empty() && !is_head {
-            let indent = main.first().map_or(0, |(cell, _)| leading(cell));
-            wrapped(&format!("{}{last}", " ".repeat(indent + INDENT)), max_width, text);
+        let Some(((last, _), others)) = moved.split_last().filter(|_| !line.begins) else { continue };
+        let headings = header.iter().flat_map(|header| header.cells.iter().skip(kept));
+        let label = |((heading, _), (cell, _)): (&(String, usize), &(String, usize))| {
+            format!("{}: {cell}", heading.to_lowercase())
+        };
+        let labelled: Vec<String> = headings.zip(others).map(label).collect();
+        // A last column that follows labelled ones needs its label too.
+        let last_heading = header.and_then(|header| header.cells.get(line.cells.len() - 1));
+        let last = match last_heading
+            .filter(|(heading, _)| !(others.is_empty() || heading.is_empty() || last.is_empty()))
+        {
+            Some((heading, _)) => format!("{}: {last}", heading.to_lowercase()),
+            None => last.clone(),
+        };
+        let indent = " ".repeat(leading(&main[0].0) + INDENT);
+        for below in [labelled.join(", "), last].iter().filter(|below| !below.is_empty()) {
+            wrapped(&format!("{indent}{below}"), max_width, text);
         }
     }
 }
@@ -289,6 +304,14 @@ mod tests {
              (host names end in .dc1.prod.example.com)\n"
         );
         assert!(output.lines().all(|line| width(line) <= 60));
+    }
+
+    #[test]
+    fn columns_that_do_not_fit_are_labelled_below_each_row() {
+        let text = table(&[["ID", "PRIMARY", "REASON"], ["7", "db1 -> db2", "crashed"]]);
+        assert_eq!(fit(&text, Some(20)), "ID  PRIMARY\n7   db1 -> db2\n    crashed\n");
+        let text = table(&[["A VERY LONG ID", "PRIMARY", "REASON"], ["7", "db1 -> db2", "crashed"]]);
+        assert_eq!(fit(&text, Some(24)), "A VERY LONG ID\n7\n    primary: db1 -> db2\n    reason: crashed\n");
     }
 
     #[test]

@@ -213,7 +213,7 @@ fn node_line(verdict: &pb::Witness) -> String {
     let age = verdict.age_ms.map(|ms| format!(", {ms} ms old")).unwrap_or_default();
     let hard = if verdict.hard { ", hard evidence" } else { "" };
     let role = if verdict.voter { "" } else { " (learner)" };
-    let not_counted = if verdict.not_counted.is_empty() {
+    let not_counted = if verdict.not_counted.is_empty() || verdict.finding == "healthy" {
         String::new()
     } else {
         format!(" [not counted: {}]", verdict.not_counted)
@@ -221,9 +221,12 @@ fn node_line(verdict: &pb::Witness) -> String {
     if verdict.finding.is_empty() {
         return format!("node {}{role} has not reported a verdict", verdict.node);
     }
-    let finding = &verdict.finding;
+    let finding = match verdict.finding.as_str() {
+        "blind" => "cannot judge the primary".to_owned(),
+        finding => format!("reports {finding}"),
+    };
     let text = if verdict.text.is_empty() { String::new() } else { format!(": {}", verdict.text) };
-    format!("node {}{role} reports {finding}{hard}{age}{text}{not_counted}", verdict.node)
+    format!("node {}{role} {finding}{hard}{age}{text}{not_counted}", verdict.node)
 }
 
 /// Formats the plan of a failover or switchover.
@@ -336,11 +339,8 @@ pub fn explain(explanation: &pb::ExplainResponse, paint: Paint) -> String {
     }
     text.push_str(&reach(&explanation.reach, paint));
     let agreement = explanation.agreement.clone().unwrap_or_default();
-    let agreed = if agreement.agreed {
-        paint.bad("a quorum agrees on a failure")
-    } else {
-        paint.good("no quorum for a failure")
-    };
+    let agreed =
+        if agreement.agreed { paint.bad("failure confirmed") } else { paint.good("no failure confirmed") };
     text.push_str(&format!("\nagreement\n  {agreed}: {}\n", agreement.text));
     text.push_str("\nobstacles to an automatic recovery\n");
     if explanation.against.is_empty() && explanation.recovery.is_none() {

@@ -69,7 +69,7 @@ fn numbered(text: &str) -> Result<pb::NodeAddress, CliError> {
 
 async fn init(session: &mut Session, out: &Printer, texts: &[String]) -> Result<(), CliError> {
     let members = texts.iter().map(|text| numbered(text)).collect::<Result<_, _>>()?;
-    let request = pb::InitRequest { nodes: members, ..Default::default() };
+    let request = pb::InitRequest { nodes: members, by: session.by.clone() };
     let group = ask!(session, nodes, init, request)?;
     out.print(|| json::derive(&group), |_| show::group::initialised(&group))
 }
