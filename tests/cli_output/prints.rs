@@ -123,7 +123,7 @@ async fn switchover_waits_and_exits_1_unless_it_succeeds() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 let running = other.log().state.recoveries.keys().next().copied();
                 if let Some(recovery) = running {
-                    let reason = "a statement of app@10.0.0.5 output for 9 s".into();
+                    let reason = "a statement of app@10.0.0.5 ran for 9 s".into();
                     let left_behind = vec![(server(4), "not reached".into())];
                     other.apply(Change::FinishRecovery {
                         recovery,

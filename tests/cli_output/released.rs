@@ -59,10 +59,13 @@ fn releases() -> Vec<PathBuf> {
 fn compare(saved: &Value, current: &Value, at: &str, found: &mut Vec<String>) {
     match (saved, current) {
         (Value::Object(saved), Value::Object(current)) => {
+            // A job's description is worded by the running release, so only its presence is compared.
+            let is_sentence = |key: &str| at.contains(".jobs[") && ["text", "undone_by"].contains(&key);
             let is_stable = |key: &str| at.starts_with("policy") || !VOLATILE_KEYS.contains(&key);
             for (key, saved) in saved.iter().filter(|(key, _)| is_stable(key)) {
                 let at = format!("{at}.{key}");
                 match current.get(key) {
+                    Some(Value::String(_)) if is_sentence(key) && saved.is_string() => {}
                     Some(current) => compare(saved, current, &at, found),
                     None => found.push(format!("{at} is gone")),
                 }
