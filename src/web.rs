@@ -1,7 +1,8 @@
-//! The HTTP port: checks for load balancers, health, metrics, the API as JSON, and orchestrator's words.
+//! The HTTP port: load balancer checks, health checks, metrics, the web UI, the JSON API and orchestrator's
+//! endpoints.
 //!
-//! The clients' thread serves it. `/api/v1` calls the very routes of the gRPC port, in process: who answers, limits, request ids
-//! and the audit trail are the same.
+//! The port runs on the thread that serves clients. `/api/v1` calls the gRPC port's services in process, so
+//! forwarding to the leader, limits, request ids and the audit log are the same on both ports.
 
 mod call;
 mod certificates;
@@ -29,28 +30,27 @@ use crate::{
     wire::{Files, Secured},
 };
 
-/// The port, opened and not served yet.
+/// The HTTP port, bound but not yet served.
 pub struct Port {
-    /// Where it listens.
     pub listener: std::net::TcpListener,
-    /// Its certificates, if it has any.
+    /// The TLS certificate files, or `None` for plain HTTP.
     pub tls: Option<Files>,
-    /// Connections at once.
+    /// Maximum number of open connections.
     pub connections: usize,
-    /// What browsers may call this node by, besides its addresses and `localhost`.
+    /// Host names under which browsers may reach this node, in addition to IP addresses and `localhost`.
     pub names: Vec<String>,
-    /// Whether checks are answered by the last epoch known while this node knows no leader.
+    /// Whether load balancer checks are answered from the last known epoch while this node knows no leader.
     pub answers_alone: bool,
-    /// Whether orchestrator's words may change something, which they do by GET.
+    /// Whether orchestrator's endpoints may make changes, which they do on GET requests.
     pub changes_by_get: bool,
-    /// What the node knows of itself.
+    /// The source of this node's own metrics.
     pub gauge: metrics::Gauge,
 }
 
-/// What every request finds.
+/// State shared by all request handlers.
 struct Inside {
     node: Arc<dyn Backend>,
-    /// The API's services, behind their limits.
+    /// The gRPC services, with their request limits applied.
     api: Routes,
     /// The open connections of the port.
     connections: Guests,
@@ -64,40 +64,40 @@ struct Inside {
 }
 
 impl Port {
-    /// Serves it for as long as this is waited for.
+    /// Serves the port until the future is dropped.
     pub async fn serve(self, node: Arc<dyn Backend>, api: Routes) -> anyhow::Result<()> {
         let Self { listener, tls, connections, names, answers_alone, changes_by_get, gauge } = self;
         let bounded = BoundedListener::new(TcpListener::from_std(listener)?, "the HTTP port", connections);
         let phases = Arc::<Mutex<metrics::Phases>>::default();
         tokio::spawn(metrics::follow(node.clone(), phases.clone()));
-        let (seen, last) = Default::default();
-        let inside = Inside {
+        let (replica_cache, last_scrape) = Default::default();
+        let state = Inside {
             node,
             api,
             connections: bounded.guests(),
             names,
             answers_alone,
             changes_by_get,
-            seen,
+            seen: replica_cache,
             gauge,
             phases,
-            last,
+            last: last_scrape,
         };
-        let routes = routes(Arc::new(inside));
-        let served = Server::builder().accept_http1(true).add_routes(bounded.noting(Routes::from(routes)));
+        let routes = routes(Arc::new(state));
+        let server = Server::builder().accept_http1(true).add_routes(bounded.noting(Routes::from(routes)));
         match tls.map(certificates::shown).transpose()? {
-            Some(shown) => served.serve_with_incoming(Secured::new(bounded, shown)).await?,
-            None => served.serve_with_incoming(bounded).await?,
+            Some(tls_config) => server.serve_with_incoming(Secured::new(bounded, tls_config)).await?,
+            None => server.serve_with_incoming(bounded).await?,
         }
         Ok(())
     }
 }
 
-fn routes(inside: Arc<Inside>) -> Router {
+fn routes(state: Arc<Inside>) -> Router {
     let guarded = Router::new()
         .route("/api/v1/events", get(events::watch))
         .route("/api/v1/{service}/{method}", any(call::answer))
-        .layer(middleware::from_fn_with_state(inside.clone(), site::guard));
+        .layer(middleware::from_fn_with_state(state.clone(), site::guard));
     guarded
         .route("/api/{*words}", get(orchestrator::answer))
         .route("/primary/{cluster}/{server}", get(checks::primary))
@@ -108,5 +108,5 @@ fn routes(inside: Arc<Inside>) -> Router {
         .route("/metrics", get(metrics::show))
         .merge(page::routes())
         .fallback(refused::no_such_page)
-        .with_state(inside)
+        .with_state(state)
 }

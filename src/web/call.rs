@@ -1,4 +1,5 @@
-//! `/api/v1/SERVICE/METHOD`: a method of the API, by GET where it only reads and by POST.
+//! `/api/v1/SERVICE/METHOD`: calls an API method with JSON. Every method accepts POST; read-only methods also
+//! accept GET.
 
 use std::sync::Arc;
 
@@ -25,9 +26,9 @@ use tonic::{
 use super::{Inside, json, refused::Refused, site};
 use crate::api::{ANSWER_BYTES_MAX, NameNeeded, REQUEST_BYTES_MAX};
 
-/// Answers one.
+/// Handles one API request.
 pub async fn answer(
-    State(inside): State<Arc<Inside>>,
+    State(state): State<Arc<Inside>>,
     Path((service, method)): Path<(String, String)>,
     Query(pairs): Query<Vec<(String, String)>>,
     request: Request<Body>,
@@ -35,41 +36,45 @@ pub async fn answer(
     let method = json::method(&service, &method).map_err(Refused::unknown)?;
     if method.is_server_streaming() {
         return Err(Refused::unknown(format!(
-            "{} answers in a stream, which this port does not carry; events are at /api/v1/events, and `quorate` speaks gRPC",
+            "{} returns a stream, which the HTTP port does not support; use /api/v1/events for \
+             events, or the `quorate` command, which uses gRPC",
             method.full_name()
         )));
     }
     let (parts, body) = request.into_parts();
-    let answer = match parts.method {
+    let response = match parts.method {
         Method::GET | Method::HEAD if json::reads(&method) => {
             refuse_body(&body)?;
             let input = json::read_query(method.input(), &pairs).map_err(Refused::invalid)?;
-            unary(&inside.api, &method, input, &parts).await?
+            unary(&state.api, &method, input, &parts).await?
         }
         Method::POST if !pairs.is_empty() => {
             return Err(Refused::invalid(
-                "a POST takes its fields as JSON in its body, not from the address",
+                "a POST request takes its fields as JSON in its body, not in the query string",
             ));
         }
-        Method::POST => post(&inside.api, &method, body, &parts).await?,
+        Method::POST => post(&state.api, &method, body, &parts).await?,
         _ => return Err(not_allowed(&method)),
     };
     let json = HeaderValue::from_static("application/json");
-    let fresh = HeaderValue::from_static("no-store");
-    Ok(([(header::CONTENT_TYPE, json), (header::CACHE_CONTROL, fresh)], json::write(&answer)).into_response())
+    let no_store = HeaderValue::from_static("no-store");
+    Ok(([(header::CONTENT_TYPE, json), (header::CACHE_CONTROL, no_store)], json::write(&response))
+        .into_response())
 }
 
 fn not_allowed(method: &MethodDescriptor) -> Refused {
-    let (name, by) = (method.name(), if json::reads(method) { "GET or POST" } else { "POST" });
-    let text = format!("{name} is asked by {by}");
+    let (name, allowed) = (method.name(), if json::reads(method) { "GET or POST" } else { "POST" });
+    let text = format!("{name} must be called with {allowed}");
     Refused::new(axum::http::StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", text)
 }
 
-/// Refuses a GET that has a body, whose fields would be ignored.
+/// Rejects a GET request that has a body, because the fields in the body would be ignored.
 pub fn refuse_body(body: &Body) -> Result<(), Refused> {
     match body.size_hint().lower() {
         0 => Ok(()),
-        _ => Err(Refused::invalid("a GET takes its fields from the address; send JSON by POST")),
+        _ => Err(Refused::invalid(
+            "a GET request takes its fields from the query string; use POST to send JSON",
+        )),
     }
 }
 
@@ -79,7 +84,7 @@ async fn post(
     api: &Routes,
     method: &MethodDescriptor,
     body: Body,
-    came: &Parts,
+    parts: &Parts,
 ) -> Result<DynamicMessage, Refused> {
     let (report, mut bad_body) = oneshot::channel();
     let descriptor = method.input();
@@ -87,63 +92,65 @@ async fn post(
         let read = read_message(descriptor, body).await;
         read.map_err(|refused| report.send(refused)).ok()
     });
-    let request = from(came, input.filter_map(std::future::ready).boxed());
+    let request = from(parts, input.filter_map(std::future::ready).boxed());
     let (mut client, path) = client(api, &json::path(method)).await?;
     match client.client_streaming(request, path, Dynamic(method.output())).await {
-        Ok(answer) => Ok(answer.into_inner()),
+        Ok(response) => Ok(response.into_inner()),
         Err(status) => Err(bad_body.try_recv().unwrap_or_else(|_| status.into())),
     }
 }
 
 async fn read_message(descriptor: MessageDescriptor, body: Body) -> Result<DynamicMessage, Refused> {
-    let long =
-        |_| Refused::invalid(format!("the body broke off, or is longer than {REQUEST_BYTES_MAX} bytes"));
-    let bytes = to_bytes(body, REQUEST_BYTES_MAX).await.map_err(long)?;
+    let unreadable = |_| {
+        Refused::invalid(format!("the request body is incomplete or longer than {REQUEST_BYTES_MAX} bytes"))
+    };
+    let bytes = to_bytes(body, REQUEST_BYTES_MAX).await.map_err(unreadable)?;
     json::read(descriptor, &bytes).map_err(Refused::invalid)
 }
 
-/// Asks the API as a gRPC client would, over the connection that the request came by.
+/// Calls a unary method in process, on behalf of the caller of the HTTP request `parts`.
 pub async fn unary(
     api: &Routes,
     method: &MethodDescriptor,
     input: DynamicMessage,
-    came: &Parts,
+    parts: &Parts,
 ) -> Result<DynamicMessage, Status> {
     let (mut client, path) = client(api, &json::path(method)).await?;
-    let answer = client.unary(from(came, input), path, Dynamic(method.output())).await?;
-    Ok(answer.into_inner())
+    let response = client.unary(from(parts, input), path, Dynamic(method.output())).await?;
+    Ok(response.into_inner())
 }
 
-/// The same with a message as `codec` has it. `named`: whoever asks must have a name.
+/// Calls a unary method with a message that `codec` encodes. If `require_authentication` is set, anonymous
+/// callers are rejected.
 pub async fn raw<C, M>(
     api: &Routes,
     path: &str,
     (codec, message): (C, M),
-    came: &Parts,
-    named: bool,
+    parts: &Parts,
+    require_authentication: bool,
 ) -> Result<M, Status>
 where
     C: Codec<Encode = M, Decode = M>,
     M: Send + Sync + 'static,
 {
     let (mut client, path) = client(api, path).await?;
-    let mut request = from(came, message);
-    if named {
+    let mut request = from(parts, message);
+    if require_authentication {
         request.extensions_mut().insert(NameNeeded);
     }
     Ok(client.unary(request, path, codec).await?.into_inner())
 }
 
-/// The same for a method that answers in a stream.
+/// Calls a server-streaming method in process, on behalf of the caller of the HTTP request `parts`.
 pub async fn streaming(
     api: &Routes,
     method: &MethodDescriptor,
     input: DynamicMessage,
-    came: &Parts,
+    parts: &Parts,
 ) -> Result<Streaming<DynamicMessage>, Status> {
     let (mut client, path) = client(api, &json::path(method)).await?;
-    let answer = client.server_streaming(from(came, input), path, Dynamic(method.output())).await?;
-    Ok(answer.into_inner())
+    let response = client.server_streaming(from(parts, input), path, Dynamic(method.output())).await?;
+    Ok(response.into_inner())
 }
 
 async fn client(api: &Routes, path: &str) -> Result<(Grpc<Routes>, PathAndQuery), Status> {
@@ -153,27 +160,30 @@ async fn client(api: &Routes, path: &str) -> Result<(Grpc<Routes>, PathAndQuery)
     Ok((client, path))
 }
 
-/// With what shows who asks: the connection, and the headers but for those that speak of the body.
-fn from<T>(came: &Parts, input: T) -> tonic::Request<T> {
-    let mut headers = came.headers.clone();
-    for own in [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRANSFER_ENCODING, header::CONNECTION] {
-        headers.remove(own);
+/// Builds a gRPC request that identifies the HTTP caller: it carries the connection info and all headers
+/// except those that describe the HTTP body or connection.
+fn from<T>(parts: &Parts, input: T) -> tonic::Request<T> {
+    let mut headers = parts.headers.clone();
+    for name in [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRANSFER_ENCODING, header::CONNECTION]
+    {
+        headers.remove(name);
     }
-    // nginx adds no header of its own by default. Its account on this host must not be taken for the caller.
-    if site::is_rewritten(came) {
+    // By default nginx adds no header that reveals it. Mark the request as proxied, so that the proxy's local
+    // account is not mistaken for the caller.
+    if site::is_rewritten(parts) {
         headers.entry(header::VIA).or_insert(HeaderValue::from_static("1.1 proxy"));
     }
     let mut extensions = Extensions::new();
-    if let Some(info) = came.extensions.get::<TcpConnectInfo>() {
+    if let Some(info) = parts.extensions.get::<TcpConnectInfo>() {
         extensions.insert(info.clone());
     }
-    if let Some(info) = came.extensions.get::<TlsConnectInfo<TcpConnectInfo>>() {
+    if let Some(info) = parts.extensions.get::<TlsConnectInfo<TcpConnectInfo>>() {
         extensions.insert(info.clone());
     }
     tonic::Request::from_parts(MetadataMap::from_headers(headers), extensions, input)
 }
 
-/// Messages known by their descriptor only.
+/// A codec for messages whose type is only known at run time, from a descriptor.
 #[derive(Clone)]
 struct Dynamic(MessageDescriptor);
 

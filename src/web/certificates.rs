@@ -1,5 +1,6 @@
-//! What the port shows: the certificates of the client port. Browsers, monitors and load balancers seldom have one, so theirs
-//! is asked for and not demanded; what is brought must come from the clients' authority.
+//! TLS for the HTTP port, which uses the client port's certificates. Browsers, monitoring systems and load
+//! balancers rarely have a client certificate, so one is optional. If one is presented, it must be signed by
+//! the client CA.
 
 use std::sync::Arc;
 
@@ -9,51 +10,51 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto::ring, server::We
 
 use crate::wire::{Current, Files, Pems, accept::LOOK_EVERY, certificates::chain};
 
-/// How HTTP/1.1 and HTTP/2 are named in a handshake.
+/// The ALPN identifiers of HTTP/2 and HTTP/1.1.
 const SPOKEN: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// What these files hold, and from now on whatever they hold.
+/// Returns the TLS configuration in `files`, and starts a task that reloads it when the files change.
 pub fn shown(files: Files) -> anyhow::Result<Current> {
     let pems = files.read()?;
-    let shown = Current::new(listener(&pems).map_err(anyhow::Error::msg)?);
-    tokio::spawn(follow(files, pems, shown.clone()));
-    Ok(shown)
+    let current = Current::new(listener(&pems).map_err(anyhow::Error::msg)?);
+    tokio::spawn(follow(files, pems, current.clone()));
+    Ok(current)
 }
 
-async fn follow(files: Files, mut pems: Pems, shown: Current) {
+async fn follow(files: Files, mut pems: Pems, current: Current) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let asked = files.clone();
-        let Ok(read) = spawn_blocking(move || asked.read()).await else { return };
-        // What cannot be used is told by the client port, which has the same files.
+        let to_read = files.clone();
+        let Ok(read) = spawn_blocking(move || to_read.read()).await else { return };
+        // Unusable files are not logged here: the client port reads the same files and reports them.
         if let Ok(read) = read
             && read != pems
             && let Ok(config) = listener(&read)
         {
-            shown.replace(config);
+            current.replace(config);
             pems = read;
         }
     }
 }
 
 fn listener(pems: &Pems) -> Result<Arc<ServerConfig>, String> {
-    let plain = |error: &dyn std::fmt::Display| error.to_string();
+    let to_text = |error: &dyn std::fmt::Display| error.to_string();
     let provider = Arc::new(ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
-        .map_err(|error| plain(&error))?;
+        .map_err(|error| to_text(&error))?;
     let builder = match &pems.ca {
         None => builder.with_no_client_auth(),
         Some(ca) => {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(chain(ca)?);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
-            let verifier = verifier.allow_unauthenticated().build().map_err(|error| plain(&error))?;
+            let verifier = verifier.allow_unauthenticated().build().map_err(|error| to_text(&error))?;
             builder.with_client_cert_verifier(verifier)
         }
     };
-    let key = PrivateKeyDer::from_pem_slice(&pems.key).map_err(|error| plain(&error))?;
-    let mut config = builder.with_single_cert(chain(&pems.cert)?, key).map_err(|error| plain(&error))?;
+    let key = PrivateKeyDer::from_pem_slice(&pems.key).map_err(|error| to_text(&error))?;
+    let mut config = builder.with_single_cert(chain(&pems.cert)?, key).map_err(|error| to_text(&error))?;
     config.alpn_protocols = SPOKEN.map(<[u8]>::to_vec).to_vec();
     Ok(Arc::new(config))
 }

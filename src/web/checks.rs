@@ -1,5 +1,6 @@
-//! Checks for load balancers: whether a server is the primary of its cluster, or a replica that is close enough behind. Answered
-//! from memory, by what the group last agreed on and what this node saw last: thousands a second.
+//! Load balancer checks: whether a server is the primary of its cluster, or a replica with acceptable lag.
+//! They are answered from memory (the replicated state and this node's latest probes), so a node can serve
+//! thousands per second.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -28,35 +29,35 @@ use crate::{
     },
 };
 
-/// What is seen of a cluster's servers is taken anew after this.
+/// How long the probe results of a cluster are cached.
 const SEEN_FOR: Duration = Duration::from_millis(200);
-/// A reading is good for as many intervals as it takes to miss two.
+/// A probe result is valid for this many probe intervals, which tolerates two missed probes.
 const INTERVALS: u64 = 3;
 
 /// The header with the primary epoch of the cluster. A load balancer ignores a node whose epoch is out of date.
 const EPOCH_HEADER: &str = "quorate-epoch";
 
-/// One line for people and logs; load balancers look at the status.
+/// An HTTP status for the load balancer, and one line of text for operators and logs.
 type Answer = (StatusCode, String);
 
-/// `/primary/CLUSTER/HOST:PORT`.
+/// Handles `/primary/CLUSTER/HOST:PORT`.
 pub async fn primary(
-    Extracted(inside): Extracted<Arc<Inside>>,
+    Extracted(http): Extracted<Arc<Inside>>,
     Path((cluster, server)): Path<(String, String)>,
     Query(pairs): Query<BTreeMap<String, String>>,
 ) -> Response {
     if !pairs.is_empty() {
-        return Refused::invalid("the check for the primary takes no parameters").into_response();
+        return Refused::invalid("the primary check takes no parameters").into_response();
     }
-    if let Some(refused) = inside.without_leader() {
+    if let Some(refused) = http.without_leader() {
         return refused.into_response();
     }
-    look(inside.node.as_ref(), |state| check(state, &cluster, &server, is_primary))
+    look(http.node.as_ref(), |state| check(state, &cluster, &server, is_primary))
 }
 
-/// `/replica/CLUSTER/HOST:PORT?max_lag=5s`.
+/// Handles `/replica/CLUSTER/HOST:PORT?max_lag=5s`.
 pub async fn replica(
-    Extracted(inside): Extracted<Arc<Inside>>,
+    Extracted(http): Extracted<Arc<Inside>>,
     Path((cluster, server)): Path<(String, String)>,
     Query(pairs): Query<BTreeMap<String, String>>,
 ) -> Result<Response, Refused> {
@@ -66,24 +67,27 @@ pub async fn replica(
             crate::model::duration::parse_seconds(text)
                 .map_err(|_| Refused::invalid("`max_lag` must be a duration such as 5s or 2m"))?,
         ),
-        _ => return Err(Refused::invalid("a replica is asked for by `max_lag` only")),
+        _ => return Err(Refused::invalid("the replica check takes only the parameter `max_lag`")),
     };
-    if let Some(refused) = inside.without_leader() {
+    if let Some(refused) = http.without_leader() {
         return Ok(refused.into_response());
     }
-    let node = inside.node.as_ref();
+    let node = http.node.as_ref();
     let id = look(node, |state| state.find_cluster(&cluster).ok().map(|cluster| cluster.id.clone()));
-    let seen = id.map(|id| inside.seen.of(node, &id)).unwrap_or_default();
+    let statuses = id.map(|id| http.seen.of(node, &id)).unwrap_or_default();
     Ok(look(node, |state| {
-        check(state, &cluster, &server, |cluster, member| is_replica(state, cluster, member, &seen, max_lag))
+        check(state, &cluster, &server, |cluster, member| {
+            is_replica(state, cluster, member, &statuses, max_lag)
+        })
     }))
 }
 
 impl Inside {
-    /// A node that knows no leader may be cut off from the others, which may have replaced a primary.
+    /// Returns a failed check if this node knows no leader and is configured not to answer in that case. Such
+    /// a node may be partitioned from the others, which may have replaced a primary in the meantime.
     fn without_leader(&self) -> Option<Answer> {
         let leaderless = !self.answers_alone && self.node.leader().borrow().is_none();
-        leaderless.then(|| no("this node knows no leader, and is set to answer nothing then"))
+        leaderless.then(|| no("this node knows no leader and is configured to fail checks without one"))
     }
 }
 
@@ -95,7 +99,8 @@ fn no(text: impl Into<String>) -> Answer {
     (StatusCode::SERVICE_UNAVAILABLE, text.into() + "\n")
 }
 
-/// Finds the server and judges it. The response has the epoch header if the cluster is known.
+/// Looks up the server and evaluates it with `judge`. The response has the epoch header if the cluster is
+/// known.
 fn check(
     state: &State,
     name: &str,
@@ -133,12 +138,13 @@ fn is_replica(
     servers: &BTreeMap<ServerId, Seen>,
     max_lag: Option<u64>,
 ) -> Answer {
-    let Some(seen) = servers.get(&member.server) else { return no("not seen yet") };
+    let Some(status) = servers.get(&member.server) else { return no("not probed yet") };
     let age_max_ms = state.policy_of(&cluster.id).replica_probe_interval_ms.saturating_mul(INTERVALS);
-    let answers = |seen: &Seen| {
-        seen.answers && seen.age_ms.saturating_add(seen.at.elapsed().as_millis() as u64) <= age_max_ms
+    let is_reachable = |status: &Seen| {
+        status.answers && status.age_ms.saturating_add(status.at.elapsed().as_millis() as u64) <= age_max_ms
     };
-    // Below a source that has stopped or lags, a replica reports no lag of its own.
+    // A replica whose source has stopped or is lagging reports no lag itself, so check its intermediate
+    // sources too.
     let source_of = |member: &Member| {
         let source = member.source.as_ref().filter(|source| cluster.primary.as_ref() != Some(*source))?;
         cluster.members.get(source)
@@ -147,28 +153,33 @@ fn is_replica(
         std::iter::successors(source_of(member), |member| source_of(member)).take(cluster.members.len());
     let sources: Vec<(&Member, Option<&Seen>)> =
         sources.map(|source| (source, servers.get(&source.server))).collect();
-    let stopped = sources.iter().find(|(_, seen)| !seen.is_some_and(|seen| answers(seen) && seen.replicates));
-    let lag_s =
-        seen.lag_s.map(|own| sources.iter().filter_map(|(_, seen)| (*seen)?.lag_s).fold(own, u64::max));
+    let stopped = sources
+        .iter()
+        .find(|(_, status)| !status.is_some_and(|status| is_reachable(status) && status.replicates));
+    let lag_s = status
+        .lag_s
+        .map(|own_lag| sources.iter().filter_map(|(_, status)| (*status)?.lag_s).fold(own_lag, u64::max));
     match (stopped, lag_s) {
         _ if cluster.primary.as_ref() == Some(&member.server) => no("the primary"),
-        _ if member.state != MemberState::Normal => no("set aside; `quorate topology` says why"),
+        _ if member.state != MemberState::Normal => {
+            no("quarantined, replaced or its identity changed; see `quorate topology`")
+        }
         _ if state.downtimes.contains_key(&member.server) => no("in downtime"),
-        _ if !answers(seen) => no("does not answer"),
-        _ if !seen.replicates => no("does not replicate"),
-        _ if seen.full => no("all of its max_connections are in use"),
-        (Some((source, _)), _) => no(format!("its source {} does not replicate", source.address)),
-        (None, None) => no("does not say how far behind it is"),
-        (None, Some(lag)) if max_lag.is_some_and(|most| lag > most) => no(format!("{lag} s behind")),
+        _ if !is_reachable(status) => no("unreachable"),
+        _ if !status.replicates => no("not replicating"),
+        _ if status.full => no("all of its max_connections are in use"),
+        (Some((source, _)), _) => no(format!("its source {} is not replicating", source.address)),
+        (None, None) => no("replication lag is unknown"),
+        (None, Some(lag)) if max_lag.is_some_and(|max| lag > max) => no(format!("{lag} s behind")),
         (None, Some(lag)) => yes(format!("a replica, {lag} s behind")),
     }
 }
 
-/// What this node saw of a server.
+/// This node's latest probe result for a server.
 #[derive(Debug, Clone)]
 struct Seen {
     at: Instant,
-    /// How old the reading was then.
+    /// Age of the probe result when it was cached.
     age_ms: u64,
     answers: bool,
     replicates: bool,
@@ -176,7 +187,7 @@ struct Seen {
     lag_s: Option<u64>,
 }
 
-/// What was seen of each cluster that is asked for.
+/// Cached probe results of the clusters for which replica checks were requested.
 #[derive(Default)]
 pub struct Sight(Mutex<HashMap<ClusterId, (Instant, Servers)>>);
 
@@ -184,20 +195,20 @@ type Servers = Arc<BTreeMap<ServerId, Seen>>;
 
 impl Sight {
     fn of(&self, node: &dyn Backend, cluster: &ClusterId) -> Servers {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, seen)) = known.get(cluster).filter(|(at, _)| at.elapsed() < SEEN_FOR) {
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, seen)) = cache.get(cluster).filter(|(at, _)| at.elapsed() < SEEN_FOR) {
             return seen.clone();
         }
         let live = node.live(cluster);
         let seen: Servers = Arc::new(look(node, |state| {
             let members = state.clusters.get(cluster);
-            let one = |(server, live): (&ServerId, &LiveServer)| {
+            let entry = |(server, live): (&ServerId, &LiveServer)| {
                 let cluster = members?;
                 Some((server.clone(), seen(cluster, cluster.members.get(server)?, live)))
             };
-            live.iter().filter_map(one).collect()
+            live.iter().filter_map(entry).collect()
         }));
-        known.insert(cluster.clone(), (Instant::now(), seen.clone()));
+        cache.insert(cluster.clone(), (Instant::now(), seen.clone()));
         seen
     }
 }
@@ -215,24 +226,24 @@ fn seen(cluster: &Cluster, member: &Member, live: &LiveServer) -> Seen {
     }
 }
 
-/// `/health/live`: the program runs.
+/// Handles `/health/live`, which succeeds whenever the process is running.
 pub async fn live() -> Answer {
     yes("alive")
 }
 
-/// `/health/ready`: it can answer everything.
-pub async fn ready(Extracted(inside): Extracted<Arc<Inside>>) -> Answer {
-    match *inside.node.leader().borrow() {
-        Some(leader) => yes(format!("node {leader} leads")),
+/// Handles `/health/ready`, which succeeds if this node knows a leader and can therefore serve every request.
+pub async fn ready(Extracted(state): Extracted<Arc<Inside>>) -> Answer {
+    match *state.node.leader().borrow() {
+        Some(leader) => yes(format!("node {leader} is the leader")),
         None => no("this node knows no leader"),
     }
 }
 
-/// `/health/leader`: this node leads.
-pub async fn leader(Extracted(inside): Extracted<Arc<Inside>>) -> Answer {
-    match *inside.node.leader().borrow() {
-        Some(leader) if leader == inside.node.node_id() => yes("this node leads"),
-        Some(leader) => no(format!("node {leader} leads")),
+/// Handles `/health/leader`, which succeeds if this node is the leader.
+pub async fn leader(Extracted(state): Extracted<Arc<Inside>>) -> Answer {
+    match *state.node.leader().borrow() {
+        Some(leader) if leader == state.node.node_id() => yes("this node is the leader"),
+        Some(leader) => no(format!("node {leader} is the leader")),
         None => no("this node knows no leader"),
     }
 }

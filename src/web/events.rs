@@ -1,5 +1,5 @@
-//! `/api/v1/events`: what happens, as server-sent events. The id of an event is its log index, and a browser that comes back
-//! says the last one it got: it goes on from there.
+//! `/api/v1/events`: the audit log as server-sent events. An event's id is its log index. A browser that
+//! reconnects sends the last id it received, and the stream resumes after it.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -15,9 +15,9 @@ use tonic::Status;
 
 use super::{Inside, call, json, refused::Refused};
 
-/// Streams them.
+/// Opens the event stream.
 pub async fn watch(
-    State(inside): State<Arc<Inside>>,
+    State(state): State<Arc<Inside>>,
     Query(pairs): Query<Vec<(String, String)>>,
     request: Request<Body>,
 ) -> Result<Response, Refused> {
@@ -26,54 +26,60 @@ pub async fn watch(
     let method = json::method("Events", "WatchEvents").map_err(Refused::unknown)?;
     let asked = asked(&pairs, parts.headers.get("last-event-id"))?;
     let input = json::read_query(method.input(), &asked).map_err(Refused::invalid)?;
-    let mut batches = call::streaming(&inside.api, &method, input, &parts).await?;
-    // The first batch comes at once, and says whether the cursor is still good.
+    let mut batches = call::streaming(&state.api, &method, input, &parts).await?;
+    // The first batch arrives immediately, and fails if the requested index is no longer retained.
     let Some(first) = batches.next().await.transpose()? else {
         return Err(Status::unavailable("this node is stopping").into());
     };
-    let permit = inside.connections.open_stream(&parts.extensions)?;
+    let permit = state.connections.open_stream(&parts.extensions)?;
     let texts = stream::once(async { Ok(first) }).chain(batches).map(move |batch| {
         let _held_until_the_stream_ends = &permit;
         batch.map(|batch| text(&batch))
     });
     let texts: Pin<Box<dyn Stream<Item = Result<String, Status>> + Send>> = Box::pin(texts);
-    let kind = HeaderValue::from_static("text/event-stream");
-    let fresh = HeaderValue::from_static("no-store");
-    // Without it nginx holds events back until its buffer is full.
+    let content_type = HeaderValue::from_static("text/event-stream");
+    let no_store = HeaderValue::from_static("no-store");
+    // Without this header nginx delays events until its buffer is full.
     let unbuffered = (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
-    let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, fresh), unbuffered];
+    let headers = [(header::CONTENT_TYPE, content_type), (header::CACHE_CONTROL, no_store), unbuffered];
     Ok((headers, Body::from_stream(texts)).into_response())
 }
 
-/// The fields of `WatchEventsRequest`.
-fn asked(pairs: &[(String, String)], last: Option<&HeaderValue>) -> Result<Vec<(String, String)>, Refused> {
-    let mut asked = Vec::new();
+/// Converts the query and the `Last-Event-ID` header to the fields of `WatchEventsRequest`.
+fn asked(
+    pairs: &[(String, String)],
+    last_event_id: Option<&HeaderValue>,
+) -> Result<Vec<(String, String)>, Refused> {
+    let mut fields = Vec::new();
     for (name, value) in pairs {
         let field = match name.as_str() {
-            "from" if last.is_some() => continue,
+            "from" if last_event_id.is_some() => continue,
             "from" => "from_index",
-            "only_new" if last.is_some() => continue,
+            "only_new" if last_event_id.is_some() => continue,
             "only_new" => "only_new",
             "cluster" => "filter.cluster",
             "kind" => "filter.kinds",
             _ => {
                 return Err(Refused::invalid(format!(
-                    "`{name}`: events are asked by from, only_new, cluster, kind"
+                    "unknown parameter `{name}`; the parameters are from, only_new, cluster and kind"
                 )));
             }
         };
-        asked.push((field.to_owned(), value.clone()));
+        fields.push((field.to_owned(), value.clone()));
     }
-    if let Some(last) = last {
-        let index: Option<u64> = last.to_str().ok().and_then(|text| text.trim().parse().ok());
-        let index = index.ok_or_else(|| Refused::invalid("`Last-Event-ID` is no log index"))?;
-        asked.push(("from_index".to_owned(), index.saturating_add(1).to_string()));
+    if let Some(last_event_id) = last_event_id {
+        let index: Option<u64> = last_event_id.to_str().ok().and_then(|text| text.trim().parse().ok());
+        let index = index.ok_or_else(|| Refused::invalid("`Last-Event-ID` must be a log index"))?;
+        fields.push(("from_index".to_owned(), index.saturating_add(1).to_string()));
     }
-    Ok(asked)
+    Ok(fields)
 }
 
-/// A batch: each event as JSON. Only the last one of an index bears its id, so that whoever is cut off between two gets both
-/// again; a batch ends with an id of its own, which moves the cursor over what the filter left out.
+/// Formats a batch as server-sent events with JSON data.
+///
+/// Of several events with the same index, only the last carries the id, so a client that is disconnected
+/// between them receives all of them again. The batch ends with an id of its own, which moves the client's
+/// cursor past events that were filtered out.
 fn text(batch: &DynamicMessage) -> String {
     let field = |name: &str| batch.get_field_by_name(name);
     let mut text = String::new();

@@ -1,5 +1,5 @@
-//! The API's messages as JSON, by the descriptors of the .proto files: fields as they are named there, numbers as numbers,
-//! default values written out, absent optional fields left out.
+//! Converts API messages to and from JSON, using the protobuf descriptors. Fields keep their `.proto` names,
+//! 64-bit integers are JSON numbers, default values are written, and absent optional fields are omitted.
 
 use prost_reflect::{
     DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, SerializeOptions,
@@ -11,10 +11,10 @@ use crate::{
     proto::{Effect, POOL},
 };
 
-/// The package that clients speak.
+/// The protobuf package of the client API.
 const PACKAGE: &str = "quorate.v1";
 
-/// A method by the names of its service and itself, or why there is none.
+/// Looks up a method by service name and method name. The error suggests similar names.
 pub fn method(service: &str, method: &str) -> Result<MethodDescriptor, String> {
     let services = || POOL.services().filter(|s| s.package_name() == PACKAGE);
     let Some(found) = services().find(|s| s.name() == service) else {
@@ -29,24 +29,24 @@ pub fn method(service: &str, method: &str) -> Result<MethodDescriptor, String> {
 
 fn no(what: &str, name: &str, known: impl Iterator<Item = String>) -> String {
     let known: Vec<String> = known.collect();
-    let meant = match near(name, known.iter().cloned()) {
-        meant if meant.is_empty() => known,
-        meant => meant,
+    let suggestions = match near(name, known.iter().cloned()) {
+        suggestions if suggestions.is_empty() => known,
+        suggestions => suggestions,
     };
-    format!("there is no {what}; there is {}", meant.join(", "))
+    format!("there is no {what}; expected one of: {}", suggestions.join(", "))
 }
 
-/// Where a method is, for a gRPC client.
+/// Returns the gRPC path of a method.
 pub fn path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 
-/// Whether a method only reads.
+/// Returns whether a method is read-only.
 pub fn reads(method: &MethodDescriptor) -> bool {
     Effect::of(&path(method)) == Some(Effect::Read)
 }
 
-/// A request from the body of a POST; an empty one is a message of defaults.
+/// Parses a request from the body of a POST. An empty body is a message with default values.
 pub fn read(message: MessageDescriptor, body: &[u8]) -> Result<DynamicMessage, String> {
     if body.trim_ascii().is_empty() {
         return Ok(DynamicMessage::new(message));
@@ -54,10 +54,11 @@ pub fn read(message: MessageDescriptor, body: &[u8]) -> Result<DynamicMessage, S
     let mut json = serde_json::Deserializer::from_slice(body);
     let read = DynamicMessage::deserialize_with_options(message, &mut json, &DeserializeOptions::new());
     let read = read.and_then(|read| json.end().map(|()| read));
-    read.map_err(|error| format!("the body is no such message: {error}"))
+    read.map_err(|error| format!("the body is not a valid request for this method: {error}"))
 }
 
-/// A request from the pairs of a query: `name=value`, `outer.inner=value`; a list by its name again and again.
+/// Parses a request from query parameters: `name=value` or `outer.inner=value`. A repeated field is given by
+/// repeating its name.
 pub fn read_query(message: MessageDescriptor, pairs: &[(String, String)]) -> Result<DynamicMessage, String> {
     let mut fields = Map::new();
     for (name, text) in pairs {
@@ -68,10 +69,15 @@ pub fn read_query(message: MessageDescriptor, pairs: &[(String, String)]) -> Res
     read.map_err(|error| error.to_string())
 }
 
-fn put(into: &mut Map<String, Value>, of: &MessageDescriptor, name: &str, text: &str) -> Result<(), String> {
+fn put(
+    into: &mut Map<String, Value>,
+    descriptor: &MessageDescriptor,
+    name: &str,
+    text: &str,
+) -> Result<(), String> {
     let (name, inner) = name.split_once('.').map_or((name, None), |(name, inner)| (name, Some(inner)));
-    let field = of.get_field_by_name(name).ok_or_else(|| {
-        let known = of.fields().map(|field| field.name().to_owned());
+    let field = descriptor.get_field_by_name(name).ok_or_else(|| {
+        let known = descriptor.fields().map(|field| field.name().to_owned());
         no(&format!("field `{name}`"), name, known)
     })?;
     match (field.kind(), inner) {
@@ -82,9 +88,9 @@ fn put(into: &mut Map<String, Value>, of: &MessageDescriptor, name: &str, text: 
             }
         }
         (Kind::Message(_), _) => {
-            Err("cannot be written into an address; send it by POST, as JSON".to_owned())
+            Err("cannot be given in a query string; send it as JSON with POST".to_owned())
         }
-        (_, Some(_)) => Err("has no fields of its own".to_owned()),
+        (_, Some(_)) => Err("has no nested fields".to_owned()),
         (kind, None) => {
             let value = value(&kind, text)?;
             if field.is_list() {
@@ -110,7 +116,7 @@ fn value(kind: &Kind, text: &str) -> Result<Value, String> {
     }
 }
 
-/// An answer.
+/// Serializes a response.
 pub fn write(message: &DynamicMessage) -> Vec<u8> {
     let mut json = Vec::new();
     let options = SerializeOptions::new()
@@ -119,6 +125,6 @@ pub fn write(message: &DynamicMessage) -> Vec<u8> {
         .skip_default_fields(false);
     message
         .serialize_with_options(&mut serde_json::Serializer::new(&mut json), &options)
-        .expect("a message of these descriptors is written into memory");
+        .expect("serializing an API message to memory cannot fail");
     json
 }

@@ -1,5 +1,7 @@
-//! `/api/...` as orchestrator had it, for `orchestrator-client` and dashboards. It changes things by GET, as that client does: for
-//! callers with a name only, never through a browser, and not at all where the node's file says so.
+//! orchestrator's `/api/...` endpoints, for `orchestrator-client` and dashboards.
+//!
+//! These endpoints make changes on GET requests, because that client does. Changes are therefore allowed only
+//! for authenticated callers, never from a browser, and can be disabled in the node's configuration file.
 
 use std::sync::Arc;
 
@@ -18,40 +20,41 @@ use crate::{
     orchestrator::{self, Answer, Asked, Failed, Group, Raw},
 };
 
-/// What every browser sends, in one of these or in its name.
+/// Headers that reveal a browser. Every browser sends one of them or identifies itself in `User-Agent`.
 const OF_BROWSERS: [&str; 4] = ["sec-fetch-site", "sec-fetch-mode", "origin", "referer"];
 
-/// Answers one request.
+/// Handles one request to an orchestrator endpoint.
 pub async fn answer(State(inside): State<Arc<Inside>>, request: Request<Body>) -> Response {
-    let (came, _) = request.into_parts();
-    let told = match read(&inside, &came) {
-        Ok(asked) => orchestrator::answer(&Caller { inside: &inside, came: &came }, &asked).await,
+    let (parts, _) = request.into_parts();
+    let response = match read(&inside, &parts) {
+        Ok(parsed) => orchestrator::answer(&Caller { inside: &inside, came: &parts }, &parsed).await,
         Err(failed) => Answer::failed(&failed),
     };
-    let status = StatusCode::from_u16(told.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let fresh = [(header::CACHE_CONTROL, HeaderValue::from_static("no-store"))];
-    (status, fresh, Json(told.body)).into_response()
+    let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let no_store = [(header::CACHE_CONTROL, HeaderValue::from_static("no-store"))];
+    (status, no_store, Json(response.body)).into_response()
 }
 
-fn read(inside: &Inside, came: &Parts) -> Result<Asked, Failed> {
-    if is_browser(&came.headers) {
-        let called = came.uri.authority().map(ToString::to_string);
-        let judged = site::admit(&came.method, &came.headers, called.as_deref(), &inside.names);
-        judged.map_err(|why| Failed::new("FOREIGN_SITE", why))?;
+fn read(state: &Inside, parts: &Parts) -> Result<Asked, Failed> {
+    if is_browser(&parts.headers) {
+        let authority = parts.uri.authority().map(ToString::to_string);
+        let admitted = site::admit(&parts.method, &parts.headers, authority.as_deref(), &state.names);
+        admitted.map_err(|why| Failed::new("FOREIGN_SITE", why))?;
     }
-    let path = came.uri.path().trim_start_matches("/api/");
-    let query = Query::<Vec<(String, String)>>::try_from_uri(&came.uri);
+    let path = parts.uri.path().trim_start_matches("/api/");
+    let query = Query::<Vec<(String, String)>>::try_from_uri(&parts.uri);
     let Query(query) = query.map_err(|error| Failed::invalid(error.to_string()))?;
     Asked::read(path, query)
 }
 
-/// A link in a mail, or a picture on another site, is opened by a browser without asking anybody.
+/// Returns whether the request comes from a browser. Browsers send GET requests without the user's intent,
+/// for example for a link in an email or an image on another site.
 fn is_browser(headers: &HeaderMap) -> bool {
     let name = headers.get(header::USER_AGENT).and_then(|name| name.to_str().ok()).unwrap_or_default();
-    name.contains("Mozilla/") || OF_BROWSERS.iter().any(|sign| headers.contains_key(*sign))
+    name.contains("Mozilla/") || OF_BROWSERS.iter().any(|header_name| headers.contains_key(*header_name))
 }
 
-/// Whoever sent the request, on the way to the API.
+/// The sender of an HTTP request, on whose behalf the API is called.
 struct Caller<'a> {
     inside: &'a Inside,
     came: &'a Parts,
@@ -59,14 +62,17 @@ struct Caller<'a> {
 
 impl Caller<'_> {
     fn may_change(&self) -> Result<(), Failed> {
-        let no = |reason, text: &str| Err(Failed::new(reason, text));
+        let deny = |reason, text: &str| Err(Failed::new(reason, text));
         match () {
-            () if !self.inside.changes_by_get => {
-                no("PERMISSION_DENIED", "nothing is changed by GET here (key `listen.http_changes_by_get`)")
-            }
-            () if is_browser(&self.came.headers) => {
-                no("FOREIGN_SITE", "a browser changes nothing by opening an address: the page at / does")
-            }
+            () if !self.inside.changes_by_get => deny(
+                "PERMISSION_DENIED",
+                "changes through GET requests are disabled on this node (key \
+                     `listen.http_changes_by_get`)",
+            ),
+            () if is_browser(&self.came.headers) => deny(
+                "FOREIGN_SITE",
+                "a browser may not make changes through these endpoints; use the web UI at /",
+            ),
             () => Ok(()),
         }
     }
@@ -100,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn browsers_are_told_from_programs() {
+    fn browsers_are_distinguished_from_other_clients() {
         let browser = "Mozilla/5.0 (X11; Linux x86_64; rv:145.0) Gecko/20100101 Firefox/145.0";
         for (name, value, is) in [
             ("user-agent", "curl/8.14.1", false),

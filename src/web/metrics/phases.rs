@@ -1,5 +1,5 @@
-//! How long each phase of a recovery took, by the events of the log: from the start of the program on, so that what was counted
-//! before a restart does not count again.
+//! Durations of recovery phases, derived from audit events. Only events since the process started are
+//! counted, so a restart does not count a recovery twice.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,11 +12,11 @@ use crate::{
     wire::metrics::{Histogram, Scrape},
 };
 
-/// Bounds of the histograms, seconds.
+/// Upper bounds of the histogram buckets, in seconds.
 const BOUNDS: [f64; 12] = [0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 120.0];
-/// Clusters that have histograms; the rest is counted together.
+/// Maximum number of clusters that have their own histograms. The remaining clusters share one set.
 const CLUSTERS_MOST: usize = 500;
-/// The name of the rest.
+/// The `cluster` label of the clusters beyond the limit.
 const REST: &str = "_others";
 /// Each phase, with the event that ends it.
 const PHASES: [(&str, EventKind); 4] = [
@@ -28,10 +28,10 @@ const PHASES: [(&str, EventKind); 4] = [
 const KINDS: [Kind; 3] = [Kind::Failover, Kind::Forced, Kind::Switchover];
 const ENDINGS: [Ending; 3] = [Ending::Succeeded, Ending::Failed, Ending::Cancelled];
 
-/// What was heard.
+/// Recovery metrics accumulated from audit events.
 #[derive(Default)]
 pub struct Phases {
-    /// Of recoveries that run: when their last phase ended, log time.
+    /// For each running recovery, the log time at which its current phase began.
     running: BTreeMap<u64, u64>,
     clusters: BTreeMap<String, ClusterCounts>,
 }
@@ -40,7 +40,7 @@ pub struct Phases {
 struct ClusterCounts {
     /// In the order of `PHASES`.
     took: [Histogram; PHASES.len()],
-    /// By kind and ending.
+    /// Finished recoveries by kind and outcome.
     ended: BTreeMap<(String, String), u64>,
 }
 
@@ -52,7 +52,7 @@ impl Default for ClusterCounts {
 }
 
 impl Phases {
-    /// Hears an event.
+    /// Updates the metrics with one audit event.
     pub fn hear(&mut self, state: &State, event: &AuditEntry) {
         let Some(id) = event.recovery else { return };
         if event.kind == EventKind::RecoveryStarted {
@@ -63,7 +63,7 @@ impl Phases {
             EventKind::RecoveryEnded => self.running.remove(&id),
             _ => self.running.get_mut(&id).map(|since| std::mem::replace(since, event.at_ms)),
         };
-        // It began before this program did.
+        // The recovery began before this process started.
         let Some(since) = since else { return };
         let Some(cluster) = event.cluster.as_ref().and_then(|id| state.clusters.get(id)) else { return };
         let counts = self.counts_of(cluster.name());
@@ -90,16 +90,16 @@ impl Phases {
         self.clusters.entry(if has_room { cluster } else { REST }.to_owned()).or_default()
     }
 
-    /// As metrics.
+    /// Writes all series to `scrape`.
     pub fn tell(&self, scrape: &mut Scrape) {
         for (cluster, counts) in &self.clusters {
             for ((phase, _), took) in PHASES.iter().zip(&counts.took) {
-                let help = "How long the phases of recoveries and switchovers took, by log time.";
+                let help = "Duration of the phases of recoveries and switchovers, in Raft log time.";
                 let labels = [("cluster", cluster.as_str()), ("phase", *phase)];
                 scrape.histogram("quorate_recovery_phase_seconds", help, &labels, took);
             }
             for ((kind, ending), count) in &counts.ended {
-                let help = "Recoveries and switchovers that ended.";
+                let help = "Finished recoveries and switchovers.";
                 let labels = [("cluster", cluster.as_str()), ("kind", kind), ("ending", ending)];
                 scrape.counter("quorate_recoveries_ended_total", help, &labels, *count);
             }
@@ -107,12 +107,12 @@ impl Phases {
     }
 }
 
-/// The name that a value has in the log.
+/// Returns the serialized name of an enum variant.
 fn name(value: &impl serde::Serialize) -> String {
     serde_json::to_value(value).ok().and_then(|v| v.as_str().map(str::to_owned)).unwrap_or_default()
 }
 
-/// Hears every event from now on.
+/// Records every audit event that is applied from now on in `phases`.
 pub async fn follow(node: Arc<dyn Backend>, phases: Arc<std::sync::Mutex<Phases>>) {
     let mut applied = node.applied();
     let mut next = applied.borrow_and_update().saturating_add(1);
