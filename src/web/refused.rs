@@ -1,5 +1,4 @@
-//! Why a request has no answer of the kind that was asked for: an HTTP status, and a body with a stable reason, one sentence
-//! and the numbers.
+//! HTTP error responses: a status code, and a JSON body with a stable reason, a message and details.
 
 use std::collections::BTreeMap;
 
@@ -13,31 +12,31 @@ use tonic::{Code, Status};
 
 use crate::api::error_info;
 
-/// The body.
+/// An error response. All fields except the status code are serialized as the body.
 #[derive(Debug, Serialize)]
 pub struct Refused {
     #[serde(skip)]
     code: StatusCode,
-    /// Stable upper-case name, see docs/refusals.md.
+    /// A stable upper-case identifier; see docs/refusals.md.
     reason: String,
-    /// One sentence.
+    /// A human-readable message.
     text: String,
-    /// The numbers, by name.
+    /// Machine-readable details, such as the name of an invalid field.
     metadata: BTreeMap<String, String>,
 }
 
 impl Refused {
-    /// What HTTP itself is asked wrongly.
+    /// Creates an error that arises in the HTTP layer rather than in the API.
     pub fn new(code: StatusCode, reason: &str, text: impl Into<String>) -> Self {
         Self { code, reason: reason.to_owned(), text: text.into(), metadata: BTreeMap::new() }
     }
 
-    /// A field, a path or a body that makes no sense.
+    /// Creates a 400 error for an invalid field, path or body.
     pub fn invalid(text: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "INVALID_ARGUMENT", text)
     }
 
-    /// Nothing of this name.
+    /// Creates a 404 error.
     pub fn unknown(text: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "NOT_FOUND", text)
     }
@@ -55,7 +54,8 @@ impl From<Status> for Refused {
     }
 }
 
-/// A refusal is a conflict with what is: 400 would blame the request.
+/// Maps a gRPC code to an HTTP status. A refusal maps to 409, because it conflicts with the current state;
+/// 400 would suggest that the request is malformed.
 fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
@@ -75,15 +75,15 @@ fn http_code(code: Code) -> StatusCode {
 
 impl IntoResponse for Refused {
     fn into_response(self) -> Response {
-        // Where there are users, a browser asks for a name and a password.
+        // If password authentication is configured, make the browser prompt for credentials.
         let login = self.metadata.contains_key("login");
-        let ask =
+        let challenge =
             login.then(|| [(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"quorate\""))]);
-        (self.code, ask.map(AppendHeaders), Json(self)).into_response()
+        (self.code, challenge.map(AppendHeaders), Json(self)).into_response()
     }
 }
 
-/// For every other path.
+/// Handles all paths that have no route.
 pub async fn no_such_page(uri: Uri) -> Refused {
-    Refused::unknown(format!("nothing is at {}; docs/api.md lists what this port answers", uri.path()))
+    Refused::unknown(format!("{} was not found; docs/api.md lists the endpoints of this port", uri.path()))
 }

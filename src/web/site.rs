@@ -1,8 +1,8 @@
-//! Keeps other web sites from acting, or reading, through the browser of somebody who may.
+//! Protection against cross-site request forgery (CSRF) and DNS rebinding.
 //!
-//! A browser says truly which site a page is from (`Origin`, `Sec-Fetch-Site`) and which name it called (`Host`). A page of
-//! another site can send a form here, but no JSON; and it can make its own name lead to this address, which only the name
-//! betrays.
+//! A browser truthfully reports which site a request originates from (`Origin`, `Sec-Fetch-Site`) and which
+//! host it addressed (`Host`). Another site can submit a form to this port, but cannot send JSON. It can also
+//! point its own DNS name at this node's address, which only the `Host` header reveals.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -15,30 +15,31 @@ use axum::{
 
 use super::{Inside, refused::Refused};
 
-/// Stands before every path that a browser may be made to ask for.
-pub async fn guard(State(inside): State<Arc<Inside>>, request: Request, next: Next) -> Response {
-    let called = request.uri().authority().map(ToString::to_string);
-    match admit(request.method(), request.headers(), called.as_deref(), &inside.names) {
+/// Middleware that rejects cross-site requests to the JSON API.
+pub async fn guard(State(state): State<Arc<Inside>>, request: Request, next: Next) -> Response {
+    let authority = request.uri().authority().map(ToString::to_string);
+    match admit(request.method(), request.headers(), authority.as_deref(), &state.names) {
         Ok(()) => next.run(request).await,
         Err(why) => Refused::new(StatusCode::FORBIDDEN, "FOREIGN_SITE", why).into_response(),
     }
 }
 
-/// Whether a request may come from a browser that shows this node's own page, or from no browser. `called` is what HTTP/2 has
-/// instead of `Host`.
+/// Accepts a request if it comes from this node's own web UI or from a client that is not a browser.
+/// `authority` is HTTP/2's replacement for `Host`.
 pub fn admit(
     method: &Method,
     headers: &HeaderMap,
-    called: Option<&str>,
+    authority: Option<&str>,
     names: &[String],
 ) -> Result<(), String> {
     let text = |name: HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let host = text(header::HOST).or(called);
+    let host = text(header::HOST).or(authority);
     if let Some(host) = host.map(without_port)
         && !is_own(host, names)
     {
         return Err(format!(
-            "this node is not known as `{host}`: ask by its address, or add the name to `listen.http_names`"
+            "this node is not known as `{host}`: use its IP address, or add the name to \
+             `listen.http_names`"
         ));
     }
     if *method == Method::GET || *method == Method::HEAD {
@@ -47,22 +48,26 @@ pub fn admit(
     let fetch_site = text(HeaderName::from_static("sec-fetch-site"));
     if let Some(origin) = text(header::ORIGIN) {
         let site = origin.split_once("://").map(|(_, site)| site);
-        // A reverse proxy may rewrite `Host`. Then the browser vouches for the origin (only on HTTPS and loopback), or the file does.
+        // A reverse proxy may rewrite `Host`. The origin is then accepted if the browser reports it as
+        // same-origin (which it does only on HTTPS and loopback), or if the configuration lists it.
         let is_listed = |site| names.iter().any(|name| name.eq_ignore_ascii_case(without_port(site)));
         if site != host && fetch_site != Some("same-origin") && !site.is_some_and(is_listed) {
             return Err(format!(
-                "a page of {origin} may not change anything here; if that is a proxy in front of this node, add its name to \
-                 `listen.http_names`"
+                "changes from the origin {origin} are not allowed; if it is a proxy in front of this \
+                 node, add its name to `listen.http_names`"
             ));
         }
     }
     if let Some(from @ ("cross-site" | "same-site")) = fetch_site {
-        return Err(format!("a page of another site ({from}) may not change anything here"));
+        return Err(format!("changes from another site ({from}) are not allowed"));
     }
     let kind = text(header::CONTENT_TYPE).unwrap_or_default();
     match kind.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json") {
         true => Ok(()),
-        false => Err("send `Content-Type: application/json`: a form of another site cannot".to_owned()),
+        false => {
+            Err("send `Content-Type: application/json`; it is required to block cross-site form submissions"
+                .to_owned())
+        }
     }
 }
 
@@ -80,7 +85,8 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-/// Nobody can make a browser believe that a site's name is an address.
+/// Returns whether `host` names this node. IP addresses are always accepted, because DNS rebinding needs a
+/// DNS name.
 fn is_own(host: &str, names: &[String]) -> bool {
     let bare = host.trim_start_matches('[').trim_end_matches(']');
     bare.parse::<IpAddr>().is_ok()
@@ -93,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_of_another_site_neither_changes_nor_reads() {
+    fn cross_site_changes_and_dns_rebinding_are_rejected() {
         let json = ("content-type", "application/json; charset=utf-8");
         let here = ("host", "quorate1.example:7301");
         type Case<'a> = (Method, &'a [(&'a str, &'a str)], Result<(), &'a str>);
@@ -107,9 +113,10 @@ mod tests {
             (Method::POST, &[here], Err("application/json")),
             (Method::POST, &[here, ("content-type", "text/plain")], Err("application/json")),
             (Method::POST, &[here, json, ("origin", "https://evil.example")], Err("evil.example")),
-            (Method::POST, &[here, json, ("origin", "null")], Err("page of null")),
+            (Method::POST, &[here, json, ("origin", "null")], Err("origin null")),
             (Method::POST, &[here, json, ("sec-fetch-site", "cross-site")], Err("another site")),
-            // Its name leads here for a moment: the browser takes this node for that site.
+            // DNS rebinding: the other site's name resolves to this node, so the browser treats the request
+            // as same-origin.
             (Method::GET, &[("host", "evil.example:7301")], Err("not known as `evil.example`")),
             (Method::POST, &[json, ("host", "1.example"), ("origin", "http://1.example")], Err("not known")),
         ];
