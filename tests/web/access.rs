@@ -126,7 +126,7 @@ async fn replaced_roles_apply_to_the_next_request() {
 }
 
 #[tokio::test]
-async fn a_caller_without_a_name_is_refused_before_the_body_is_sent() {
+async fn an_anonymous_caller_is_refused_before_the_body_is_sent() {
     let rules = SharedRules::new(bert_operates("orders"));
     let (http, _) = serve(&Fake::leading(Log::with_orders()), &rules, 64).await;
     let headers = format!("{JSON}\r\ncontent-length: 1048576\r\n");

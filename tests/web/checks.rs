@@ -1,4 +1,4 @@
-//! What load balancers and monitors are told.
+//! Load balancer checks, health checks and metrics.
 
 use crate::{
     fake::Fake,
@@ -22,8 +22,8 @@ async fn one_server_is_the_primary_and_the_others_are_not() {
         ("/replica/orders/db1:3306?max_lag=5s", 503, ""),
         ("/replica/orders/db3:3306?max_lag=soon", 400, "max_lag"),
         ("/health/live", 200, "alive"),
-        ("/health/ready", 200, "node 1 leads"),
-        ("/health/leader", 200, "this node leads"),
+        ("/health/ready", 200, "node 1 is the leader"),
+        ("/health/leader", 200, "this node is the leader"),
     ] {
         let answer = get(http, path).await;
         assert_eq!(answer.code, code, "{path}: {}", answer.body);
@@ -57,22 +57,22 @@ async fn a_replica_is_no_fresher_than_its_intermediate_source() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_leader_tells_the_last_primary_or_nothing_as_it_is_set() {
+async fn without_a_leader_checks_use_the_last_primary_or_fail_as_configured() {
     let fake = Fake::leading(Log::after_failover());
-    let (last, _) = serve(&fake, Default::default()).await;
-    let (nothing, _) = serve_as(&fake, Default::default(), false).await;
-    assert_eq!(get(nothing, "/primary/orders/db2:3306").await.code, 200);
+    let (lenient, _) = serve(&fake, Default::default()).await;
+    let (strict, _) = serve_as(&fake, Default::default(), false).await;
+    assert_eq!(get(strict, "/primary/orders/db2:3306").await.code, 200);
     fake.leader.send_replace(None);
-    assert_eq!(get(last, "/primary/orders/db2:3306").await.code, 200);
-    assert_eq!(get(nothing, "/primary/orders/db2:3306").await.code, 503);
-    assert_eq!(get(last, "/health/ready").await.code, 503);
-    assert_eq!(get(last, "/health/live").await.code, 200);
+    assert_eq!(get(lenient, "/primary/orders/db2:3306").await.code, 200);
+    assert_eq!(get(strict, "/primary/orders/db2:3306").await.code, 503);
+    assert_eq!(get(lenient, "/health/ready").await.code, 503);
+    assert_eq!(get(lenient, "/health/live").await.code, 200);
     fake.leader.send_replace(Some(2));
-    assert_eq!(get(last, "/health/leader").await.code, 503);
+    assert_eq!(get(lenient, "/health/leader").await.code, 503);
 }
 
 #[tokio::test]
-async fn metrics_are_what_prometheus_reads() {
+async fn metrics_have_the_expected_series_and_pass_promtool() {
     let fake = Fake::leading(Log::after_failover());
     let (http, _) = serve(&fake, Default::default()).await;
     let metrics = get(http, "/metrics").await;

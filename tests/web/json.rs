@@ -1,4 +1,4 @@
-//! The API as JSON, and its events.
+//! The JSON API and its event stream.
 
 use serde_json::json;
 use tokio::{
@@ -13,7 +13,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn a_read_is_a_get_and_names_are_those_of_the_protos() {
+async fn reads_accept_get_and_use_proto_field_names() {
     let fake = Fake::leading(Log::after_failover());
     let (http, _) = serve(&fake, Default::default()).await;
     let clusters = get(http, "/api/v1/Topology/ListClusters").await;
@@ -21,7 +21,7 @@ async fn a_read_is_a_get_and_names_are_those_of_the_protos() {
     let clusters = clusters.json();
     let orders = &clusters["clusters"][0];
     assert_eq!((&orders["primary"], &orders["primary_epoch"]), (&json!("db2:3306"), &json!(2)), "{clusters}");
-    // Nothing runs: an absent optional field is left out, a default value is not.
+    // No recovery is running, so that optional field is omitted. Other fields are always written.
     assert!(orders.get("recovery").is_none() && orders["recoveries_enabled"] == json!(true), "{orders}");
     let events =
         get(http, "/api/v1/Events/ListEvents?limit=500&filter.kinds=published&filter.kinds=decided").await;
@@ -42,12 +42,12 @@ async fn a_change_is_a_post_and_takes_effect_once() {
     }
     let submitted = fake.submitted.lock().unwrap().clone();
     assert_eq!(submitted.len(), 1);
-    // The audit trail has who it really was.
+    // The audit log records the authenticated identity next to the claimed name.
     assert!(submitted[0].1.starts_with("anna (account "), "{submitted:?}");
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_with_its_cause() {
+async fn invalid_requests_are_rejected_with_a_reason() {
     let fake = Fake::leading(Log::with_orders());
     let (http, _) = serve(&fake, Default::default()).await;
     for (method, path, body, code, reason, part) in [
@@ -57,7 +57,7 @@ async fn what_makes_no_sense_is_refused_with_its_cause() {
         ("GET", "/api/v1/Topology/GetCluster?name=orders", "", 400, "INVALID_ARGUMENT", "no field `name`"),
         ("GET", "/api/v1/Topology/GetCluster?stale=maybe", "", 400, "INVALID_ARGUMENT", "true or false"),
         ("GET", "/api/v1/Recovery/GetRecovery?recovery=x", "", 400, "INVALID_ARGUMENT", "must be a number"),
-        ("GET", "/api/v1/Recovery/Switchover", "", 405, "METHOD_NOT_ALLOWED", "asked by POST"),
+        ("GET", "/api/v1/Recovery/Switchover", "", 405, "METHOD_NOT_ALLOWED", "called with POST"),
         ("DELETE", "/api/v1/Topology/ListClusters", "", 405, "METHOD_NOT_ALLOWED", "GET or POST"),
         ("POST", "/api/v1/Topology/SetAlias", "{", 400, "INVALID_ARGUMENT", "the body"),
         ("POST", "/api/v1/Topology/SetAlias", r#"{"name": "x"}"#, 400, "INVALID_ARGUMENT", "name"),
@@ -86,37 +86,37 @@ async fn what_makes_no_sense_is_refused_with_its_cause() {
     }
 }
 
-/// Lines of a stream of events, until one begins so.
+/// Returns the lines of an event stream, up to and including the first that contains `last`.
 async fn until(path: &str, header: &str, http: std::net::SocketAddr, last: &str) -> Vec<String> {
     let mut stream = TcpStream::connect(http).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nhost: {http}\r\n{header}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut lines = BufReader::new(stream).lines();
-    let mut seen = Vec::new();
+    let mut received = Vec::new();
     while let Some(line) = lines.next_line().await.unwrap() {
-        let over = line.contains(last);
-        seen.push(line);
-        if over {
+        let is_last = line.contains(last);
+        received.push(line);
+        if is_last {
             break;
         }
     }
-    seen
+    received
 }
 
 #[tokio::test]
-async fn whoever_comes_back_hears_what_he_missed() {
+async fn a_reconnecting_client_resumes_after_its_last_event_id() {
     let fake = Fake::leading(Log::after_failover());
     let (http, _) = serve(&fake, Default::default()).await;
     let all = until("/api/v1/events?cluster=orders", "", http, "\"kind\":\"recovery_ended\"").await;
-    let of = |lines: &[String], start: &str| lines.iter().filter(|line| line.starts_with(start)).count();
-    assert!(of(&all, "data: ") > 5 && of(&all, "id: ") > 2, "{all:?}");
+    let count = |lines: &[String], start: &str| lines.iter().filter(|line| line.starts_with(start)).count();
+    assert!(count(&all, "data: ") > 5 && count(&all, "id: ") > 2, "{all:?}");
     let index = |line: &String| line.strip_prefix("id: ").and_then(|id| id.parse::<u64>().ok());
     let ids: Vec<u64> = all.iter().filter_map(index).collect();
     assert!(ids.is_sorted(), "{ids:?}");
-    // The browser says the last id that it got.
+    // A browser sends the last id that it received.
     let header = format!("last-event-id: {}\r\n", ids[1]);
     let rest =
         until("/api/v1/events?from=1&cluster=orders", &header, http, "\"kind\":\"recovery_ended\"").await;
     let first = rest.iter().filter_map(index).next();
-    assert!(first > Some(ids[1]) && of(&rest, "data: ") < of(&all, "data: "), "{rest:?}");
+    assert!(first > Some(ids[1]) && count(&rest, "data: ") < count(&all, "data: "), "{rest:?}");
 }

@@ -1,10 +1,11 @@
-//! The HTTP port over a real listener, before a fake node; and what is shipped for those who ask it.
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
+//! Tests of the HTTP port with a real listener and a fake node, and of the files in `deploy/` that use the
+//! port.
+#![allow(clippy::unwrap_used)] // tests fail by panicking
 
 mod access;
 mod checks;
 #[path = "../api_grpc/fake.rs"]
-#[allow(dead_code)] // each of its users uses a part of it
+#[allow(dead_code)] // each test crate uses only part of this module
 mod fake;
 mod json;
 mod orchestrator;

@@ -1,4 +1,5 @@
-//! What `orchestrator-client` and dashboards ask, and that nobody else changes anything that way.
+//! orchestrator's endpoints as `orchestrator-client` and dashboards use them, and the protection of their GET
+//! changes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +12,7 @@ use crate::{
     world::Log,
 };
 
-/// A request, its status, and a part of its answer.
+/// The request path, the expected status, a JSON pointer into the response, and the value expected there.
 type Case<'a> = (&'a str, u16, &'a str, Value);
 
 async fn check(fake: &Arc<Fake>, cases: &[Case<'_>]) {
@@ -24,7 +25,7 @@ async fn check(fake: &Arc<Fake>, cases: &[Case<'_>]) {
 }
 
 #[tokio::test]
-async fn clusters_and_servers_are_read_as_ever() {
+async fn read_endpoints_return_orchestrators_formats() {
     let db = |n: u32| json!({"Hostname": format!("db{n}"), "Port": 3306});
     let tree = "db1:3306     [0s,ok,8.4.2,rw,ROW,>>,GTID]";
     let cases = [
@@ -68,7 +69,7 @@ async fn clusters_and_servers_are_read_as_ever() {
 }
 
 #[tokio::test]
-async fn a_follower_says_that_it_does_not_lead() {
+async fn a_follower_fails_the_leader_check() {
     let fake = Fake::leading(Log::with_orders());
     fake.leader.send_replace(Some(2));
     let cases = [
@@ -82,7 +83,7 @@ async fn a_follower_says_that_it_does_not_lead() {
 }
 
 #[tokio::test]
-async fn a_recovery_is_told_and_acknowledged() {
+async fn a_recovery_is_listed_and_acknowledged() {
     let cases = [
         ("audit-recovery", 200, "/0/SuccessorKey/Hostname", json!("db2")),
         ("audit-recovery/alias/orders", 200, "/0/AnalysisEntry/Analysis", json!("DeadMaster")),
@@ -96,7 +97,7 @@ async fn a_recovery_is_told_and_acknowledged() {
 }
 
 #[tokio::test]
-async fn what_is_set_by_get_is_set() {
+async fn changes_made_by_get_take_effect() {
     let db4 = json!({"Hostname": "db4", "Port": 3306});
     let cases = [
         ("begin-downtime/db4/3306/anna%0A/disk%2Fraid/2h", 200, "/Details", db4.clone()),
@@ -147,7 +148,7 @@ async fn maintenance_is_a_lock_and_leaves_the_downtime_alone() {
 }
 
 #[tokio::test]
-async fn what_would_be_ignored_is_refused() {
+async fn unsupported_parameters_and_endpoints_are_refused() {
     let fake = Fake::leading(Log::with_orders());
     let cases = [
         "relocate/db3/3306/db1/3306?noop=true",
@@ -211,16 +212,16 @@ async fn a_move_is_answered_when_it_is_done() {
 }
 
 #[tokio::test]
-async fn nothing_is_changed_for_browsers_nor_for_whoever_has_no_name() {
+async fn browsers_and_anonymous_callers_cannot_make_changes() {
     let fake = Fake::leading(Log::with_orders());
     let (http, _) = serve(&fake, Default::default()).await;
     let everybody = quorate::rights::Rules { admins: vec!["*".into()], ..Default::default() };
     let (open, _) = serve(&fake, everybody).await;
     for (port, header, code, part) in [
-        (http, "user-agent: Mozilla/5.0 (X11; Linux x86_64)", 403, "a browser changes nothing"),
-        (http, "sec-fetch-site: none", 403, "a browser changes nothing"),
-        (http, "referer: https://mail.example/", 403, "a browser changes nothing"),
-        // Through a proxy nobody is known by the account of this host.
+        (http, "user-agent: Mozilla/5.0 (X11; Linux x86_64)", 403, "a browser may not make changes"),
+        (http, "sec-fetch-site: none", 403, "a browser may not make changes"),
+        (http, "referer: https://mail.example/", 403, "a browser may not make changes"),
+        // A proxied request is not authenticated by the local account that sent it.
         (http, "x-forwarded-for: 10.1.1.1", 401, "Bring a certificate"),
         (open, "x-forwarded-for: 10.1.1.1", 401, "without a name"),
     ] {
@@ -234,9 +235,9 @@ async fn nothing_is_changed_for_browsers_nor_for_whoever_has_no_name() {
         assert_eq!(ask(port, "GET", "/api/clusters", &[header], "").await.code, 200, "{header}");
     }
     assert!(fake.submitted.lock().unwrap().is_empty());
-    // A page whose name leads here for a moment does not even read.
+    // After DNS rebinding, another site cannot even read.
     let rebound = ["sec-fetch-site: same-origin", "host: evil.example"];
     assert_eq!(ask(http, "GET", "/api/clusters", &rebound, "").await.code, 403);
-    // Scripts know nodes by names that browsers need not know.
+    // Clients that are not browsers may use host names that are not listed.
     assert_eq!(ask(http, "GET", "/api/clusters", &["host: orchestrator.example"], "").await.code, 200);
 }

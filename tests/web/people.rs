@@ -1,4 +1,4 @@
-//! Who may do what, at both ports.
+//! Authentication and authorization on the HTTP and gRPC ports.
 
 use std::{collections::BTreeMap, fs, net::SocketAddr};
 
@@ -27,7 +27,7 @@ fn list(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// Code and reason.
+/// Sends a request (a POST if it has a body) and returns the status and the reason of the response.
 async fn asked(http: SocketAddr, path: &str, headers: &[&str], body: &str) -> (u16, String) {
     let answer = ask(http, if body.is_empty() { "GET" } else { "POST" }, path, headers, body).await;
     let reason = answer.json()["reason"].as_str().unwrap_or_default().to_owned();
@@ -35,7 +35,7 @@ async fn asked(http: SocketAddr, path: &str, headers: &[&str], body: &str) -> (u
 }
 
 #[tokio::test]
-async fn each_has_what_the_file_says_at_http_and_grpc() {
+async fn configured_roles_apply_to_http_and_grpc() {
     let folder = tempfile::tempdir().unwrap();
     let users = folder.path().join("users");
     // Some editors put a byte-order mark first.
@@ -52,18 +52,18 @@ async fn each_has_what_the_file_says_at_http_and_grpc() {
     let fake = Fake::leading(Log::with_orders());
     let (http, grpc) = serve(&fake, rules).await;
     let read = "/api/v1/Topology/ListClusters";
-    let no = |code, reason: &str| (code, reason.to_owned());
+    let denied = |code, reason: &str| (code, reason.to_owned());
     let ok = || (200, String::new());
     assert_eq!(asked(http, read, &[], "").await, ok());
     assert_eq!(asked(http, DOWNTIME, &[JSON, ANNA], ENDED).await, ok());
-    assert_eq!(asked(http, DOWNTIME, &[JSON, WRONG], ENDED).await, no(401, "NAME_NEEDED"));
-    // A browser asks its user then.
-    let asks = ask(http, "POST", DOWNTIME, &[JSON, WRONG], ENDED).await.head;
-    assert!(asks.contains("www-authenticate: basic realm="), "{asks}");
-    assert_eq!(asked(http, DOWNTIME, &[JSON, BERT], ENDED).await, no(403, "PERMISSION_DENIED"));
-    // The word of somebody who is no proxy is nobody's.
+    assert_eq!(asked(http, DOWNTIME, &[JSON, WRONG], ENDED).await, denied(401, "NAME_NEEDED"));
+    // The response makes a browser prompt for credentials.
+    let head = ask(http, "POST", DOWNTIME, &[JSON, WRONG], ENDED).await.head;
+    assert!(head.contains("www-authenticate: basic realm="), "{head}");
+    assert_eq!(asked(http, DOWNTIME, &[JSON, BERT], ENDED).await, denied(403, "PERMISSION_DENIED"));
+    // The user header is ignored unless a trusted proxy sends it.
     let forged = "x-remote-user: anna";
-    assert_eq!(asked(http, DOWNTIME, &[JSON, forged], ENDED).await, no(401, "NAME_NEEDED"));
+    assert_eq!(asked(http, DOWNTIME, &[JSON, forged], ENDED).await, denied(401, "NAME_NEEDED"));
     assert_eq!(fake.submitted.lock().unwrap().last().unwrap().1, "anna");
 
     let mut operations = OperationsClient::new(connect(grpc).await);
@@ -77,19 +77,19 @@ async fn each_has_what_the_file_says_at_http_and_grpc() {
 }
 
 #[tokio::test]
-async fn without_rules_a_change_takes_a_name_which_whoever_is_logged_in_here_has() {
+async fn without_roles_a_local_account_may_make_changes() {
     let fake = Fake::leading(Log::with_orders());
     let (http, _) = serve(&fake, Rules::default()).await;
     assert_eq!(asked(http, DOWNTIME, &[JSON], ENDED).await.0, 200);
     let by = fake.submitted.lock().unwrap().last().unwrap().1.clone();
     assert!(by.starts_with("local:"), "{by}");
-    // What a proxy on this host asks for, it asks for somebody else.
+    // A proxy on this host acts for a remote caller, so its local account does not count.
     let proxied = asked(http, DOWNTIME, &[JSON, "x-forwarded-for: 10.1.1.1"], ENDED).await;
     assert_eq!(proxied, (401, "NAME_NEEDED".to_owned()));
 }
 
 #[tokio::test]
-async fn another_site_acts_through_nobodys_browser() {
+async fn cross_site_requests_are_rejected() {
     let fake = Fake::leading(Log::with_orders());
     let (http, _) = serve(&fake, Rules::default()).await;
     for headers in [

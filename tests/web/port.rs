@@ -1,4 +1,5 @@
-//! Both ports of a fake node, and a client that says exactly what it is told to.
+//! Serves both ports of a fake node, and provides an HTTP client that gives tests full control over the
+//! request.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -17,7 +18,7 @@ use tokio::{
 
 use crate::fake::Fake;
 
-/// The HTTP port and the client port.
+/// Serves both ports, and returns the HTTP address and the gRPC address.
 pub async fn serve(fake: &Arc<Fake>, rules: Rules) -> (SocketAddr, SocketAddr) {
     serve_as(fake, rules, true).await
 }
@@ -46,7 +47,7 @@ pub async fn serve_as(fake: &Arc<Fake>, rules: Rules, answers_alone: bool) -> (S
     addresses
 }
 
-/// Status, head and body.
+/// An HTTP response. `head` is converted to lower case.
 pub struct Answer {
     pub code: u16,
     pub head: String,
@@ -81,7 +82,8 @@ pub async fn ask(port: SocketAddr, method: &str, path: &str, headers: &[&str], b
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).await.unwrap();
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {text}"));
+    let (head, body) =
+        text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("incomplete HTTP response: {text}"));
     let code = head.split(' ').nth(1).unwrap().parse().unwrap();
     Answer { code, head: head.to_lowercase(), body: body.to_owned() }
 }
