@@ -1,5 +1,5 @@
-//! What `deploy/` has for HAProxy, Prometheus and Grafana, as the real programs read it. A program that neither the host nor
-//! `cargo chaos install` has installed is named and passed over.
+//! Validates the HAProxy, Prometheus and Grafana files in `deploy/` with the real programs. A program that is
+//! installed neither on the host nor by `cargo chaos install` is reported and skipped.
 
 use std::{
     fs,
@@ -19,7 +19,7 @@ fn shipped(file: &str) -> String {
     fs::read_to_string(root().join("deploy").join(file)).unwrap()
 }
 
-/// Runs it in `deploy/prometheus`, with that as its input; panics with its words where it finds fault.
+/// Runs `promtool` in `deploy/prometheus` with `input` on stdin, and panics with its output if it fails.
 pub fn promtool(args: &[&str], input: &str) {
     run("promtool", args, input);
 }
@@ -41,8 +41,8 @@ fn run(program: &str, args: &[&str], input: &str) {
     };
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{program} {args:?}: {}", String::from_utf8_lossy(&said));
+    let printed = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{program} {args:?}: {}", String::from_utf8_lossy(&printed));
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn prometheus_reads_the_alerts_and_they_fire_as_they_should() {
 }
 
 #[test]
-fn each_alert_names_a_runbook_that_is_there() {
+fn each_alert_names_an_existing_runbook() {
     let rules = shipped("prometheus/quorate.yml");
     let runbooks: Vec<&str> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("runbook: ")).collect();
@@ -65,32 +65,32 @@ fn each_alert_names_a_runbook_that_is_there() {
         let (page, section) = runbook.trim_matches('"').split_once('#').unwrap();
         let page = fs::read_to_string(root().join(page)).unwrap_or_else(|error| panic!("{page}: {error}"));
         let anchor = |line: &str| line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-        let there = page.lines().filter(|line| line.starts_with('#')).any(|line| anchor(line) == section);
-        assert!(there, "{runbook}");
+        let exists = page.lines().filter(|line| line.starts_with('#')).any(|line| anchor(line) == section);
+        assert!(exists, "{runbook}");
     }
 }
 
-/// Metrics that alerts and the board ask for are told by a node.
+/// Every metric that the alerts and the dashboard query is exported by a node.
 #[test]
-fn what_is_asked_for_is_told() {
-    let told: String = ["src/web/metrics.rs", "src/web/metrics/phases.rs"]
+fn alerts_and_dashboard_use_only_exported_metrics() {
+    let exported: String = ["src/web/metrics.rs", "src/web/metrics/phases.rs"]
         .iter()
         .map(|file| fs::read_to_string(root().join(file)).unwrap())
         .collect();
-    let asked = shipped("prometheus/quorate.yml") + &shipped("grafana/quorate.json");
-    let names = asked.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let queried = shipped("prometheus/quorate.yml") + &shipped("grafana/quorate.json");
+    let names = queried.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for name in names.filter(|name| name.starts_with("quorate_")) {
         let name = name.trim_end_matches("_bucket");
-        assert!(told.contains(&format!("\"{name}\"")), "nobody tells {name}");
+        assert!(exported.contains(&format!("\"{name}\"")), "nobody tells {name}");
     }
-    let board: Value = serde_json::from_str(&shipped("grafana/quorate.json")).unwrap();
-    assert!(board["panels"].as_array().unwrap().len() > 10);
+    let dashboard: Value = serde_json::from_str(&shipped("grafana/quorate.json")).unwrap();
+    assert!(dashboard["panels"].as_array().unwrap().len() > 10);
 }
 
 #[test]
-fn haproxy_reads_its_sample() {
+fn haproxy_accepts_the_sample_configuration() {
     let sample = shipped("haproxy/haproxy.cfg");
-    // No resolver here knows the names.
+    // The sample's host names do not resolve here, so replace them with loopback.
     let local: String = sample
         .lines()
         .map(|line| match line.trim().split(' ').collect::<Vec<_>>()[..] {
