@@ -1,7 +1,8 @@
-//! The scenarios: what each does, what it needs, and how it must end.
+//! The chaos scenarios: what each one does, what it needs, and which outcomes it accepts.
 //!
-//! A file has one or several in its `ALL`, and is named below as a module and in `FILES`. Letters and numbers
-//! before some lines are codes of the kinds of fault: N network, M machines and processes, S storage, C clocks, D data, H people.
+//! Each module lists its scenarios in `ALL` and is registered below in `MODULES`. Codes such as `N5` in
+//! descriptions classify the fault: N network, M machines and processes, S storage, C clocks, D data, H human
+//! error.
 
 mod access;
 mod backups;
@@ -102,20 +103,19 @@ const FILES: &[&[Scenario]] = &[
     maintenance::ALL,
 ];
 
-/// A named story with a fault in it. Unless told otherwise it varies nothing, needs nothing but servers and nodes, plays
-/// on the topology that was asked for, and must end in a recovery.
+/// A named test that injects a fault. By default it has no variants, needs only servers and nodes, runs on
+/// the topology given on the command line, and must end in a recovery.
 pub struct Scenario {
-    /// On the command line and in records.
+    /// The name used on the command line and in run records.
     pub name: &'static str,
-    /// One line about it.
+    /// A one-line description.
     pub about: &'static str,
-    /// How a run may end; any other end is a failure.
+    /// The accepted outcomes. Any other outcome fails the run.
     pub ends: &'static [Outcome],
-    /// What it needs.
     pub needs: Needs,
-    /// What a run may do to the clients.
+    /// The guarantees to clients that are checked after the run.
     pub terms: Terms,
-    /// The only flavour that has such a thing; both when absent.
+    /// The only flavor that the scenario applies to, or `None` for both.
     pub flavor: Option<Flavor>,
     /// How long a scenario of variable length runs unless `--seconds` is given; zero for the others.
     pub duration: Duration,
@@ -125,29 +125,29 @@ pub struct Scenario {
     play: Part,
 }
 
-/// Something that is done on a stage.
+/// An async function that acts on the test environment.
 type Part = for<'a, 's> fn(&'a mut Stage<'s>) -> Played<'a>;
 type Played<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
 
-/// What not every machine and not every binary has.
+/// Requirements that not every machine or binary meets.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Needs {
-    /// Packets must be dropped, or a file system mounted.
+    /// Network and mount namespaces, to drop packets or mount a file system.
     pub namespaces: bool,
-    /// The binary must have pause points.
+    /// A binary that was built with pause points.
     pub pause_points: bool,
-    /// Nodes have clocks and syncs of their own.
+    /// Fault injection into each node's clocks and fsync calls.
     pub dials: bool,
-    /// Nodes have an HTTP port.
+    /// An HTTP port on each node.
     pub http: bool,
-    /// Nodes run an earlier release first.
+    /// The binary of an earlier release, which the nodes run first.
     pub previous: bool,
-    /// MaxScale takes part.
+    /// A MaxScale binary.
     pub maxscale: bool,
 }
 
 impl Scenario {
-    /// `play` is written `|stage| Box::pin(function(stage))`.
+    /// Creates a scenario with the defaults. Pass its body as `|stage| Box::pin(function(stage))`.
     pub const fn new(name: &'static str, about: &'static str, play: Part) -> Scenario {
         Scenario {
             name,
@@ -171,68 +171,70 @@ impl Scenario {
         }
     }
 
-    /// How else a run may end.
+    /// Sets the accepted outcomes.
     pub const fn ends(mut self, ends: &'static [Outcome]) -> Scenario {
         self.ends = ends;
         self
     }
 
-    /// The run's `record.variant`: one after the other, from a place that the seed chooses. One that begins with
-    /// `semi-sync` is played with it.
+    /// Sets the values of `record.variant`. Successive runs cycle through them, starting at an index that the
+    /// seed chooses. A variant whose name starts with `semi-sync` runs with semi-sync enabled.
     pub const fn varying(mut self, variants: &'static [&'static str]) -> Scenario {
         self.variants = variants;
         self
     }
 
-    /// Each server and node has an address and a network of its own; packets can be dropped.
+    /// Gives each server and node its own address and network namespace, so that packets can be dropped.
     pub const fn in_namespaces(mut self) -> Scenario {
         self.needs.namespaces = true;
         self
     }
 
-    /// Nodes can be held at a step of a recovery: the first word of the variant.
+    /// Lets the scenario hold the leader at a recovery step. The first word of the variant names the pause
+    /// point.
     pub const fn with_pause_points(mut self) -> Scenario {
         self.needs.pause_points = true;
         self
     }
 
-    /// Nodes have clocks and syncs of their own.
+    /// Enables fault injection into each node's clocks and fsync calls.
     pub const fn with_dials(mut self) -> Scenario {
         self.needs.dials = true;
         self
     }
 
-    /// Nodes have an HTTP port.
+    /// Gives each node an HTTP port.
     pub const fn with_http(mut self) -> Scenario {
         self.needs.http = true;
         self
     }
 
-    /// Nodes run an earlier release first, which `QUORATE_CHAOS_PREVIOUS` names.
+    /// Starts the nodes on the earlier release that `QUORATE_CHAOS_PREVIOUS` points to.
     pub const fn beginning_with_previous(mut self) -> Scenario {
         self.needs.previous = true;
         self
     }
 
-    /// MaxScale takes part, which `QUORATE_MAXSCALE` names.
+    /// Requires the MaxScale binary that `QUORATE_MAXSCALE` points to.
     pub const fn with_maxscale(mut self) -> Scenario {
         self.needs.maxscale = true;
         self
     }
 
-    /// No acknowledged write may be lost, whatever the durability mode.
+    /// Requires that no acknowledged write is lost, whatever the durability mode.
     pub const fn losing_nothing(mut self) -> Scenario {
         self.terms.lossless = true;
         self
     }
 
-    /// The old primary lives on out of reach, or comes back writable.
+    /// Allows two writable servers for a while, because the old primary keeps running unreachable or comes
+    /// back writable.
     pub const fn with_two_writers(mut self) -> Scenario {
         self.terms.may_overlap = true;
         self
     }
 
-    /// Played on this flavour alone.
+    /// Restricts the scenario to one flavor.
     pub const fn only_on(mut self, flavor: Flavor) -> Scenario {
         self.flavor = Some(flavor);
         self
@@ -244,43 +246,44 @@ impl Scenario {
         self
     }
 
-    /// Changes the topology that was asked for.
+    /// Sets a function that adjusts the topology given on the command line.
     pub const fn on(mut self, shape: fn(&mut Shape)) -> Scenario {
         self.shape = shape;
         self
     }
 
-    /// What is done to servers that replicate before the group hears of them.
+    /// Sets a step that runs after replication is set up and before the group discovers the servers.
     pub const fn after(mut self, before: Part) -> Scenario {
         self.before = Some(before);
         self
     }
 
-    /// Every one.
+    /// Returns all scenarios.
     pub fn all() -> impl Iterator<Item = &'static Scenario> {
         FILES.iter().copied().flatten()
     }
 
-    /// The one of that name.
+    /// Looks up a scenario by name.
     pub fn named(name: &str) -> Option<&'static Scenario> {
         Scenario::all().find(|scenario| scenario.name == name)
     }
 
-    /// What this run varies, by name.
+    /// Returns the variant of the given run, or an empty string if the scenario has no variants.
     pub fn variant(&self, seed: u64, run: u64) -> String {
-        let place = seed.wrapping_add(run) as usize;
+        let index = seed.wrapping_add(run) as usize;
         let count = self.variants.len();
-        if count == 0 { String::new() } else { self.variants[place % count].to_owned() }
+        if count == 0 { String::new() } else { self.variants[index % count].to_owned() }
     }
 
-    /// Where nodes pause, as they know it; of scenarios that need it.
+    /// Returns the name of the pause point for a variant. Only meaningful for scenarios that use pause
+    /// points.
     pub fn pause_point(&self, variant: &str) -> String {
         variant.split(' ').next().unwrap_or_default().to_owned()
     }
 
-    /// The topology it plays on, from what the command line asks for.
-    pub fn shape(&self, asked: &Shape, variant: &str) -> Shape {
-        let mut shape = asked.clone();
+    /// Returns the topology to run on, derived from the one given on the command line.
+    pub fn shape(&self, requested: &Shape, variant: &str) -> Shape {
+        let mut shape = requested.clone();
         if variant.starts_with("semi-sync") || needs_semi_sync(variant) {
             shape.wait_for_acks();
         }
@@ -289,7 +292,7 @@ impl Scenario {
         shape
     }
 
-    /// What comes before the group hears of the servers.
+    /// Runs the step that precedes discovery, if the scenario has one.
     pub async fn prepare(&self, stage: &mut Stage<'_>) -> Result<()> {
         match self.before {
             Some(before) => before(stage).await,
@@ -297,7 +300,7 @@ impl Scenario {
         }
     }
 
-    /// Plays it.
+    /// Runs the body of the scenario.
     pub async fn play(&self, stage: &mut Stage<'_>) -> Result<()> {
         (self.play)(stage).await
     }
@@ -337,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn every_scenario_has_a_name_of_its_own_and_a_line_about_it() {
+    fn every_scenario_has_a_unique_name_and_a_description() {
         let names: BTreeSet<&str> = Scenario::all().map(|scenario| scenario.name).collect();
         assert_eq!(names.len(), Scenario::all().count());
         for scenario in Scenario::all() {
@@ -345,9 +348,8 @@ mod tests {
         }
     }
 
-    /// What is played by name exists: the gate's list.
     #[test]
-    fn the_gate_plays_scenarios_that_exist() {
+    fn every_scenario_in_the_ci_list_exists() {
         let list = std::fs::read_to_string(crate::paths::root().join("scripts/chaos.list")).unwrap();
         for line in list.lines().filter_map(|line| line.strip_prefix("run ")) {
             let name = line.split(' ').next().unwrap();

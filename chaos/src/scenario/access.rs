@@ -1,5 +1,5 @@
-//! What a failover uses is taken away beforehand: it must be a problem within an inventory, somebody is promoted all the same, and no
-//! replica is lost.
+//! A privilege or password that a failover needs is removed beforehand. The next inventory must report a
+//! problem, a replica must still be promoted, and no replica may be lost.
 
 use super::Scenario;
 use crate::{
@@ -12,36 +12,37 @@ use crate::{
 use anyhow::{Context, Result};
 use std::{sync::Arc, time::Duration};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "grant-taken-away",
-        "A grant of the nodes' account is taken away on a replica: it is told, and another one is promoted",
+        "A grant of Quorate's account is revoked on a replica: a problem is reported, and another \
+         replica is promoted",
         |stage| Box::pin(grant(stage)),
     ),
     Scenario::new(
         "password-changed",
-        "The password that replicas are given is changed: it is told, somebody is promoted, no replica is lost",
+        "The replication password is changed: a problem is reported, a replica is promoted, and no \
+         replica is lost",
         |stage| Box::pin(password(stage)),
     ),
 ];
 
-/// Inventories come this often here, milliseconds.
+/// The policy setting that makes the nodes take an inventory every second.
 const INVENTORY: &str = "inventory_interval_ms=1000";
 
-/// On one replica, without which it cannot be detached from its source.
+/// Revokes `RELOAD` on one replica. Without that privilege the replica cannot be detached from its source.
 async fn grant(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.json(&["policy", "set", INVENTORY]).await?;
     let replica = stage.topology.server(2);
     let mut root = replica.root(Duration::from_secs(5));
     root.exec("SET SESSION sql_log_bin=0").await?;
-    // `super_read_only` keeps root out, too.
-    let guarded = replica.flavor() == Flavor::Mysql;
-    if guarded {
+    // `super_read_only` also blocks root.
+    let has_super_read_only = replica.flavor() == Flavor::Mysql;
+    if has_super_read_only {
         root.exec("SET GLOBAL super_read_only=OFF").await?;
     }
     root.exec(&format!("REVOKE RELOAD ON *.* FROM '{}'@'%'", QUORATE.user)).await?;
-    if guarded {
+    if has_super_read_only {
         root.exec("SET GLOBAL super_read_only=ON").await?;
     }
     told(stage, "MissingGrant", "GRANT RELOAD ON *.*").await?;
@@ -50,12 +51,13 @@ async fn grant(stage: &mut Stage<'_>) -> Result<()> {
         stage
             .record
             .violations
-            .push("a server was promoted that lacks a grant, though others were there".into());
+            .push("a server that lacks a grant was promoted although other candidates were available".into());
     }
     Ok(())
 }
 
-/// Everywhere, since it replicates. Whoever is connected stays so; whoever is pointed is refused until it is set back.
+/// Changes the replication password on all servers, through replication. Connected replicas stay connected,
+/// but a repointed replica cannot log in until the password is restored.
 async fn password(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.json(&["policy", "set", INVENTORY]).await?;
     let set = |password: &str| format!("ALTER USER '{}'@'%' IDENTIFIED BY '{password}'", REPL.user);
@@ -63,38 +65,39 @@ async fn password(stage: &mut Stage<'_>) -> Result<()> {
     told(stage, "ReplicationAccountRefused", "[replication]").await?;
     let survivors: Vec<Arc<Server>> =
         stage.topology.servers.iter().filter(|server| server.number != 1).cloned().collect();
-    let back = set(REPL.password);
-    let mended = async {
+    let restore_password = set(REPL.password);
+    let restored = async {
         let promoted = wait::until("a new primary", Duration::from_secs(60), async || {
             for server in &survivors {
-                let open = server.root(Duration::from_secs(2)).value("SELECT @@read_only").await;
-                if open.is_ok_and(|value| value.as_deref() == Some("0")) {
+                let read_only = server.root(Duration::from_secs(2)).value("SELECT @@read_only").await;
+                if read_only.is_ok_and(|value| value.as_deref() == Some("0")) {
                     return Some(server.clone());
                 }
             }
             None
         })
         .await?;
-        promoted.root(Duration::from_secs(5)).exec(&back).await.context("the password is set back")
+        promoted.root(Duration::from_secs(5)).exec(&restore_password).await.context("restoring the password")
     };
-    let (killed, mended) = tokio::join!(super::of_primaries::kill(stage), mended);
-    mended?;
+    let (killed, restored) = tokio::join!(super::of_primaries::kill(stage), restored);
+    restored?;
     killed
 }
 
-/// The problem is there, on some server, and says what mends it. Every node has seen it: whoever leads knows it.
-async fn told(stage: &mut Stage<'_>, code: &str, mend: &str) -> Result<()> {
+/// Waits for a problem with this code whose text contains `fix`. Every node must report it, so that any
+/// future leader knows it.
+async fn told(stage: &mut Stage<'_>, code: &str, fix: &str) -> Result<()> {
     let nodes = stage.group.nodes.len();
     wait::every(Duration::from_millis(200), code, Duration::from_secs(20), async || {
         let problems = stage.group.json(&["problems"]).await.ok()?;
-        let is_it = |problem: &serde_json::Value| {
+        let is_expected = |problem: &serde_json::Value| {
             let seen_by = problem["nodes"].as_array().map_or(0, Vec::len);
-            let says = problem["text"].as_str().is_some_and(|text| text.contains(mend));
-            problem["code"] == code && says && seen_by == nodes
+            let names_fix = problem["text"].as_str().is_some_and(|text| text.contains(fix));
+            problem["code"] == code && names_fix && seen_by == nodes
         };
-        problems.as_array()?.iter().any(is_it).then_some(())
+        problems.as_array()?.iter().any(is_expected).then_some(())
     })
     .await?;
-    stage.say(format!("{code} is told"));
+    stage.say(format!("{code} is reported"));
     Ok(())
 }

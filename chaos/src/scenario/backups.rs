@@ -1,50 +1,53 @@
-//! A backup holds a lock on a replica when that is needed: on the preferred candidate, on the only one, on the one that somebody
-//! switches over to. Who can take writes leads; who cannot yet is waited for where nobody else is left, and never costs the
-//! writes that go on.
+//! A backup holds a lock on a replica that is needed: the preferred candidate, the only replica, or the
+//! target of a switchover.
+//!
+//! A replica that can take writes is promoted. A failover waits for a blocked replica only if there is no
+//! other, and a switchover to a blocked replica must not interrupt writes.
 
 use super::{Scenario, undisturbed::write_on};
 use crate::{flavor::Flavor, record::Outcome, server::Server, sql::Db, stage::Stage, wait};
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "backup-on-candidate",
-        "A backup holds a lock on the preferred candidate: another is promoted, or it is no hindrance",
+        "A backup holds a lock on the preferred candidate: another replica is promoted, unless the \
+         lock allows writes",
         |stage| Box::pin(on_candidate(stage)),
     )
     .varying(&LOCKS),
     Scenario::new(
         "backup-on-only-one",
-        "A backup holds a lock on the only replica: promoted as soon as it can take writes",
+        "A backup holds a lock on the only replica, which is promoted as soon as it can take writes",
         |stage| Box::pin(on_only_one(stage)),
     )
     .varying(&LOCKS)
     .on(|shape| shape.replicas = 1),
     Scenario::new(
         "backup-in-switchover",
-        "Somebody switches over to a replica under a backup's lock",
+        "A switchover is requested to a replica on which a backup holds a lock",
         |stage| Box::pin(in_switchover(stage)),
     )
     .varying(&LOCKS)
     .losing_nothing(),
 ];
 
-/// The kinds of lock, by the variant.
+/// The variants, one for each kind of lock.
 pub const LOCKS: [&str; 2] = ["a global read lock", "a backup's own lock"];
-/// How long a backup goes on where it holds everything up.
+/// How long a backup keeps a lock that blocks the failover.
 const HELD: Duration = Duration::from_secs(4);
-/// How long a session of the backup is kept.
+/// The timeout of the backup's session and of waits.
 const PATIENT: Duration = Duration::from_secs(60);
-/// A failover takes no longer for a lock that one replica is under, on whatever machine this runs.
+/// The longest that a failover may take, on any machine, when one replica is locked.
 const SOON: Duration = Duration::from_secs(4);
 
-/// The preferred candidate is under a lock, and others are free.
+/// Kills the primary while only the preferred candidate is locked.
 pub async fn on_candidate(stage: &mut Stage<'_>) -> Result<()> {
     let locked = stage.topology.server(2);
     stage.group.json(&["promotion-rule", &locked.address(), "prefer"]).await?;
-    // Were it the only one that had received the last writes, it would be waited for.
+    // Stop the writes first: if only the locked replica had received the last ones, the failover would wait
+    // for it.
     stage.client().rest(true);
     let (primary, replicas) = (stage.primary(), stage.topology.others(stage.primary));
     stage.topology.wait_equal(&primary, &replicas, PATIENT).await?;
@@ -58,10 +61,10 @@ pub async fn on_candidate(stage: &mut Stage<'_>) -> Result<()> {
         return Ok(());
     }
     if stage.primary == 2 && holds_writes(stage) {
-        stage.record.violations.push("the replica under the lock was promoted".into());
+        stage.record.violations.push("the locked replica was promoted".into());
     }
     let is_soon = stage.record.first_write_ms.is_some_and(|ms| ms <= SOON.as_secs_f64() * 1_000.0);
-    wait::ensure_in_time(is_soon, "the lock on one replica held the failover up")?;
+    wait::ensure_in_time(is_soon, "the lock on one replica delayed the failover")?;
     unlock(stage, &mut backup).await?;
     if stage.primary != 2 {
         return stage.topology.wait_follows(&locked, &stage.primary(), PATIENT).await;
@@ -69,7 +72,8 @@ pub async fn on_candidate(stage: &mut Stage<'_>) -> Result<()> {
     forgets_its_source(&locked).await
 }
 
-/// The only replica is under a lock: it leads as soon as it can take writes.
+/// Kills the primary while the only replica is locked. The replica must be promoted as soon as it can take
+/// writes.
 pub async fn on_only_one(stage: &mut Stage<'_>) -> Result<()> {
     let locked = stage.topology.server(2);
     let mut backup = lock(stage, &locked).await?;
@@ -77,7 +81,7 @@ pub async fn on_only_one(stage: &mut Stage<'_>) -> Result<()> {
     stage.primary().kill().await?;
     stage.fault_is_in_place();
     if !holds_writes(stage) {
-        // Rows can be written meanwhile, and clients need no more.
+        // This lock allows row changes, which is all that clients need.
         stage.await_recovery(&[1], since).await?;
         unlock(stage, &mut backup).await?;
         return forgets_its_source(&locked).await;
@@ -88,30 +92,31 @@ pub async fn on_only_one(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await?;
     let write = stage.client().first_elsewhere(1, since);
     let is_soon = write.is_some_and(|write| write.at.saturating_duration_since(free) <= SOON);
-    wait::ensure_in_time(is_soon, "it was free, and not promoted at once")
+    wait::ensure_in_time(is_soon, "the replica was not promoted promptly after the lock was released")
 }
 
-/// Somebody switches over to the one under the lock: refused, with the reason, while writes go on; and done when it is free.
+/// Requests a switchover to the locked replica. It must be refused with the reason while writes continue, and
+/// succeed after the lock is released.
 pub async fn in_switchover(stage: &mut Stage<'_>) -> Result<()> {
     let (old, locked) = (stage.primary(), stage.topology.server(2));
     let mut backup = lock(stage, &locked).await?;
-    let words = ["switchover", &old.address(), "--to", &locked.address()];
+    let args = ["switchover", &old.address(), "--to", &locked.address()];
     let since = stage.mark_fault();
     stage.fault_is_in_place();
-    let (code, said) = stage.group.verb(&words).await?;
+    let (code, output) = stage.group.verb(&args).await?;
     if holds_writes(stage) {
-        stage.say(format!("exit code {code}: {}", said.trim()));
-        if code == 0 || !said.contains("lock") {
-            stage
-                .record
-                .violations
-                .push(format!("not refused for the lock: exit code {code}: {}", said.trim()));
+        stage.say(format!("exit code {code}: {}", output.trim()));
+        if code == 0 || !output.contains("lock") {
+            stage.record.violations.push(format!(
+                "the switchover was not refused because of the lock: exit code {code}: {}",
+                output.trim()
+            ));
         }
         write_on(stage).await?;
         unlock(stage, &mut backup).await?;
-        // On a busy machine a commit of the client may be taken for a long statement.
+        // Retry, because on a busy machine a client's commit may be mistaken for a long-running statement.
         wait::every(Duration::from_millis(200), "the switchover to be accepted", PATIENT, async || {
-            (stage.group.verb(&words).await.ok()?.0 == 0).then_some(())
+            (stage.group.verb(&args).await.ok()?.0 == 0).then_some(())
         })
         .await?;
     } else {
@@ -119,17 +124,18 @@ pub async fn in_switchover(stage: &mut Stage<'_>) -> Result<()> {
     }
     stage.await_recovery(&[], since).await?;
     if stage.record.outcome == Outcome::Recovered && stage.primary != 2 {
-        stage.record.violations.push(format!("server {} was promoted, and 2 was asked for", stage.primary));
+        stage.record.violations.push(format!("server {} was promoted instead of server 2", stage.primary));
     }
     Ok(())
 }
 
-/// Whether clients' writes wait for it: MySQL's lock for backups holds off only what changes tables and files.
+/// Returns whether this variant's lock blocks client writes. MySQL's backup lock blocks only DDL and file
+/// operations.
 fn holds_writes(stage: &Stage<'_>) -> bool {
     stage.record.variant == LOCKS[0] || stage.topology.flavor == Flavor::Mariadb
 }
 
-/// The session of a backup that holds its lock.
+/// Takes the backup's lock and returns the session that holds it.
 async fn lock(stage: &mut Stage<'_>, server: &Server) -> Result<Db> {
     let mut db = server.root(PATIENT);
     // The group creates its tables just after the discovery. That DDL would stop the applier of a server under a backup's lock.
@@ -148,7 +154,7 @@ async fn lock(stage: &mut Stage<'_>, server: &Server) -> Result<Db> {
 async fn unlock(stage: &mut Stage<'_>, backup: &mut Db) -> Result<()> {
     let statement = statements(stage).1;
     backup.exec(statement).await.context(statement)?;
-    stage.say("the backup is over");
+    stage.say("the backup has released its lock");
     Ok(())
 }
 
@@ -168,10 +174,13 @@ fn statements(stage: &Stage<'_>) -> (&'static [&'static str], &'static str) {
     }
 }
 
-/// A new primary that could not forget its old source under the lock does so soon after.
+/// Waits for the new primary to remove its old replication channel, which it could not do under the lock.
 async fn forgets_its_source(server: &Server) -> Result<()> {
-    wait::every(Duration::from_millis(100), "the new primary to forget its old source", PATIENT, async || {
-        server.replica_status().await.is_none().then_some(())
-    })
+    wait::every(
+        Duration::from_millis(100),
+        "the new primary to remove its old replication channel",
+        PATIENT,
+        async || server.replica_status().await.is_none().then_some(()),
+    )
     .await
 }

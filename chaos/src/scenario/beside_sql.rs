@@ -1,4 +1,4 @@
-//! What an operation costs beside the statements that it cannot do without.
+//! Compares the duration of `quorate arrange` with that of the bare SQL statements that it needs.
 
 use super::{
     Scenario,
@@ -11,27 +11,28 @@ use crate::{
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[Scenario::new(
     "arrange-beside-sql",
-    "Nineteen replicas become another tree and the first one again, by `arrange` and by bare SQL in turns: how long each takes",
+    "Nineteen replicas are rearranged back and forth, by `arrange` and by bare SQL in turn, and the \
+     durations are compared",
     |stage| Box::pin(beside_sql(stage)),
 )
 .ends(&[Outcome::Nothing])
 .losing_nothing()
 .on(tall)];
 
-/// Each is timed so often.
+/// How often each method is timed.
 const ROUNDS: usize = 6;
 const REST: Duration = Duration::from_millis(1_500);
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Whom each server replicates from, by their numbers.
+/// Pairs of server numbers: a replica and its source.
 type Edges = Vec<(usize, usize)>;
 
 async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
     can_move(stage).await?;
-    // Bare SQL waits for nobody: MariaDB would refuse a replica that is ahead of its new source.
+    // Stop the writes: bare SQL does not wait for catch-up, and MariaDB refuses a replica that is ahead of
+    // its new source.
     stage.client().rest(true);
     stage.mark_fault();
     stage.fault_is_in_place();
@@ -39,9 +40,10 @@ async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
     let first: Edges = numbers.map(|n| (n, stage.topology.first_source(n).number)).collect();
     let other = tree(stage);
     let mut took = [const { Vec::new() }; 3];
-    // Three take turns on two ways: so each goes both.
+    // Three methods alternate over two directions, so each method is timed in both directions.
     for (turn, edges) in [&other, &first].into_iter().cycle().take(3 * ROUNDS).enumerate() {
-        // What the nodes do about the last one is no part of this one's time.
+        // Let the nodes finish reacting to the previous change, so that it is not included in this
+        // measurement.
         tokio::time::sleep(REST).await;
         let began = Instant::now();
         match turn % 3 {
@@ -53,7 +55,8 @@ async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
                 }
             }
         }
-        // Each is timed until it is known that all follow. `arrange` has looked when it ends: it is given no time to be right.
+        // Each method is timed until all replicas are verified. `arrange` verifies them before it exits, so
+        // it gets no extra time.
         let ended = (turn % 3 == 0).then(|| began.elapsed());
         for (server, source) in edges {
             let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
@@ -62,14 +65,14 @@ async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
         }
         took[turn % 3].push(ended.unwrap_or_else(|| began.elapsed()));
     }
-    let [ours, at_once, in_turn] = took.map(|mut times| {
+    let [arrange_ms, parallel_ms, serial_ms] = took.map(|mut times| {
         times.sort();
         millis(times[ROUNDS / 2])
     });
     stage.record.notes.push(format!(
-        "arrange {ours:.0} ms; bare SQL all at once {at_once:.0} ms ({:.2} times), one after the other {in_turn:.0} ms ({:.2})",
-        ours / at_once,
-        ours / in_turn
+        "arrange {arrange_ms:.0} ms; bare SQL all at once {parallel_ms:.0} ms ({:.2} times), one after the other {serial_ms:.0} ms ({:.2})",
+        arrange_ms / parallel_ms,
+        arrange_ms / serial_ms
     ));
     nobody_is_errant(stage).await?;
     stage.await_nothing(Duration::from_secs(1)).await
@@ -82,7 +85,7 @@ async fn arrange(stage: &Stage<'_>, edges: &Edges) -> Result<()> {
     stage.group.change(&["arrange", &primary, &file, "--yes"]).await.map(drop)
 }
 
-/// As a script would that checks nothing: all at once.
+/// Moves the replicas in parallel with bare SQL, as a script without any checks would.
 async fn by_hand(stage: &Stage<'_>, edges: &[(usize, usize)]) -> Result<()> {
     let mut tasks = tokio::task::JoinSet::new();
     for (server, source) in edges {

@@ -1,4 +1,4 @@
-//! A binlog server between the primary and its replicas: MaxScale's `binlogrouter`, the real one.
+//! A real binlog server, MaxScale's `binlogrouter`, between the primary and its replicas.
 
 use super::{
     Scenario,
@@ -16,10 +16,10 @@ use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::{path::PathBuf, time::Duration};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[Scenario::new(
     "binlog-server",
-    "All replicas are moved below a binlog server; then it is moved, or dies, or the primary changes above it",
+    "All replicas are moved below a binlog server; then the binlog server is moved or dies, or the \
+     primary changes",
     |stage| Box::pin(played(stage)),
 )
 .varying(&["moved", "dies", "kill", "freeze", "switchover"])
@@ -30,11 +30,11 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 .on(|shape| shape.replicas = 3)];
 
 const WITHIN: Duration = Duration::from_secs(30);
-/// Where MaxScale would else use the machine's own directories.
+/// The directory settings to override, so that MaxScale does not use the system's directories.
 const PLACES: [&str; 7] =
     ["datadir", "logdir", "cachedir", "piddir", "persistdir", "module_configdir", "language"];
 
-/// The program, where one was given: its licence keeps it out of the registries.
+/// Returns the path of MaxScale, if one was given. Its license keeps it out of the package registries.
 pub fn maxscale() -> Option<PathBuf> {
     std::env::var_os("QUORATE_MAXSCALE").map(PathBuf::from)
 }
@@ -70,14 +70,14 @@ async fn played(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     match stage.record.variant.as_str() {
         "moved" | "dies" => stage.await_nothing(Duration::from_secs(1)).await?,
-        // Who stands below it stays there.
+        // The replicas of the binlog server stay below it.
         _ => stage.await_recovery(&[1, 2, 3, 4], since).await?,
     }
     all_are_fed(stage, &gone).await?;
     nobody_is_errant(stage).await
 }
 
-/// What the primary writes now reaches everyone who lives, by whichever way.
+/// Checks that a new write on the primary reaches every running server, directly or indirectly.
 async fn all_are_fed(stage: &mut Stage<'_>, gone: &[usize]) -> Result<()> {
     stage.primary().admin(&["CREATE TABLE app.afterwards (id INT PRIMARY KEY)"]).await?;
     for server in stage.topology.servers.iter().filter(|server| !gone.contains(&server.number)) {
@@ -95,9 +95,9 @@ struct Relay {
 }
 
 impl Relay {
-    /// One that replicates from the primary.
+    /// Starts a binlog server that replicates from the primary.
     async fn start(stage: &Stage<'_>) -> Result<Relay> {
-        let program = maxscale().context("no MaxScale")?;
+        let program = maxscale().context("QUORATE_MAXSCALE is not set")?;
         let primary = stage.primary();
         let grant = "GRANT SELECT, SHOW DATABASES, SLAVE MONITOR ON *.* TO maxscale";
         primary.admin(&["CREATE USER maxscale IDENTIFIED BY 'reads-accounts'", grant]).await?;
@@ -143,19 +143,19 @@ impl Relay {
     }
 }
 
-/// It knows the accounts from whichever server its monitor finds.
+/// Returns MaxScale's configuration file. MaxScale loads the accounts from any server that its monitor finds.
 fn configuration(stage: &Stage<'_>, dir: &str, port: u16) -> String {
     let mut text = String::from("[maxscale]\nthreads=2\nadmin_enabled=false\nsyslog=false\n");
-    text.extend(PLACES.map(|place| format!("{place}={dir}/{place}\n")));
+    text.extend(PLACES.map(|setting| format!("{setting}={dir}/{setting}\n")));
     let mut names = Vec::new();
     for server in &stage.topology.servers {
         let name = format!("db{}", server.number);
         text += &format!("[{name}]\ntype=server\naddress={}\nport={}\n", server.place.ip, server.port);
         names.push(name);
     }
-    let of_all = format!("servers={}\nuser=maxscale\npassword=reads-accounts\n", names.join(","));
-    text += &format!("[monitor]\ntype=monitor\nmodule=mariadbmon\n{of_all}");
+    let shared = format!("servers={}\nuser=maxscale\npassword=reads-accounts\n", names.join(","));
+    text += &format!("[monitor]\ntype=monitor\nmodule=mariadbmon\n{shared}");
     text +=
-        &format!("[logs]\ntype=service\nrouter=binlogrouter\nserver_id=900\ndatadir={dir}/binlogs\n{of_all}");
+        &format!("[logs]\ntype=service\nrouter=binlogrouter\nserver_id=900\ndatadir={dir}/binlogs\n{shared}");
     text + &format!("[port]\ntype=listener\nservice=logs\naddress=127.0.0.1\nport={port}\n")
 }

@@ -1,4 +1,5 @@
-//! Failovers in which a replica must catch up first, and role changes beside delayed replicas, errant and prepared transactions.
+//! Failovers in which a replica must catch up first, and role changes with delayed replicas, errant
+//! transactions and prepared XA transactions.
 
 use super::Scenario;
 use crate::{flavor::Flavor, pause, record::Outcome, stage::Stage, wait};
@@ -27,13 +28,15 @@ pub const ALL: &[Scenario] = &[
     .with_pause_points(),
     Scenario::new(
         "delayed-replica",
-        "A delayed replica is moved, stopped and started, keeps its binlogs from a purge, and follows a new primary at once",
+        "A delayed replica is moved, stopped and started, blocks a purge of binlogs that it needs, \
+         and is repointed promptly in a failover",
         |stage| Box::pin(delayed_replica(stage)),
     )
     .on(|shape| shape.replicas = 2),
     Scenario::new(
         "purged-errant",
-        "The candidate has run a FLUSH of its own and purged it: the other replica follows it all the same",
+        "The candidate has an errant FLUSH that is purged from its binlogs: the other replica can \
+         still replicate from it",
         |stage| Box::pin(purged_errant(stage)),
     )
     .on(|shape| shape.replicas = 2),
@@ -134,9 +137,12 @@ async fn delayed_replica(stage: &mut Stage<'_>) -> Result<()> {
         let server = stage.topology.server(number);
         server.admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
         check_still_delayed(stage, -10 - number as i64).await?;
-        let (code, said) =
+        let (code, output) =
             stage.group.verb(&["purge-logs", address, "--before", &newest_binlog(stage, number)]).await?;
-        ensure!(code != 0 && said.contains("not executed"), "the purge on {address} was not refused: {said}");
+        ensure!(
+            code != 0 && output.contains("not executed"),
+            "the purge on {address} was not refused: {output}"
+        );
     }
     let since = stage.mark_fault();
     stage.primary().kill().await?;
@@ -191,27 +197,27 @@ async fn refused_switchover(stage: &mut Stage<'_>) -> Result<()> {
     stage.mark_fault();
     stage.fault_is_in_place();
     wait::every(Duration::from_millis(100), "the plan to name the transaction", PATIENT, async || {
-        let (_, said) = stage.group.verb(&["switchover", &address, "--dry-run"]).await.ok()?;
-        said.contains("--waive prepared-xa").then_some(())
+        let (_, output) = stage.group.verb(&["switchover", &address, "--dry-run"]).await.ok()?;
+        output.contains("--waive prepared-xa").then_some(())
     })
     .await?;
     for command in [&["switchover", &address][..], &drain] {
-        let (code, said) = stage.group.verb(command).await?;
-        ensure!(code != 0 && said.contains("PREPARED_XA"), "`{}` was not refused: {said}", command[0]);
+        let (code, output) = stage.group.verb(command).await?;
+        ensure!(code != 0 && output.contains("PREPARED_XA"), "`{}` was not refused: {output}", command[0]);
     }
-    let (_, said) =
+    let (_, output) =
         stage.group.verb(&["switchover", &address, "--dry-run", "--waive", "prepared-xa"]).await?;
-    ensure!(!said.contains("PREPARED_XA"), "the waiver has no effect: {said}");
+    ensure!(!output.contains("PREPARED_XA"), "the waiver has no effect: {output}");
     primary.admin(&["XA ROLLBACK 'pay'"]).await?;
 
     for replica in stage.topology.others(1) {
         stage.group.change(&["promotion-rule", &replica.address(), "prefer"]).await?;
         stage.group.change(&["drain", &replica.address(), "--for", "10m", "--why", "work"]).await?;
     }
-    let (code, said) = stage.group.verb(&drain).await?;
+    let (code, output) = stage.group.verb(&drain).await?;
     ensure!(
-        code != 0 && said.contains("in downtime"),
-        "the primary was drained to a server in downtime: {said}"
+        code != 0 && output.contains("in downtime"),
+        "the primary was drained to a server in downtime: {output}"
     );
     stage.await_nothing(Duration::from_secs(1)).await
 }

@@ -1,29 +1,31 @@
-//! What people have done to a replica that keeps its place.
+//! Operator commands that change a replica without moving it.
 
 use super::{Scenario, mending::OVER_WITHIN, moving::can_move, planned};
 use crate::{flavor::Flavor, record::Outcome, stage::Stage, wait};
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "errant-rebuilt",
-        "A replica forgets a transaction of its own while a client writes, and is promoted afterwards",
+        "An errant transaction is removed from a replica's GTID set under load, and the replica is \
+         then promoted",
         |stage| Box::pin(rebuilt(stage)),
     )
     .losing_nothing()
     .only_on(Flavor::Mysql),
     Scenario::new(
         "account-renewed",
-        "The replication password is changed: a replica is given the new one, and never one that its source refuses",
+        "The replication password is changed: a replica is given the new one, and never one that its \
+         source rejects",
         |stage| Box::pin(renewed(stage)),
     )
     .ends(&[Outcome::Nothing])
     .losing_nothing(),
     Scenario::new(
         "binlogs-purged",
-        "A replica's binlogs are purged as soon as the grant for it is given, and one that needs them is not moved there",
+        "A replica's binlogs are purged once the grant is given, and a server that needs them cannot \
+         be moved below it",
         |stage| Box::pin(purged(stage)),
     )
     .ends(&[Outcome::Nothing])
@@ -37,14 +39,14 @@ async fn rebuilt(stage: &mut Stage<'_>) -> Result<()> {
     let (replica, primary) = (stage.topology.server(2), stage.primary().address());
     let address = replica.address();
     replica.admin(&["FLUSH PRIVILEGES"]).await?;
-    wait::every(AGAIN, "the nodes to see it", OVER_WITHIN, async || {
+    wait::every(AGAIN, "the nodes to report the errant transaction", OVER_WITHIN, async || {
         stage.group.json(&["problems"]).await.ok()?.to_string().contains("ErrantReplica").then_some(())
     })
     .await?;
     stage.group.change(&["errant", &address, "--rebuild"]).await?;
     let own = replica.root(OVER_WITHIN).value("SELECT LOCATE(@@server_uuid, @@gtid_executed)").await?;
-    ensure!(own.as_deref() == Some("0"), "it still holds a transaction of its own");
-    wait::every(AGAIN, "it to be a candidate again", OVER_WITHIN, async || {
+    ensure!(own.as_deref() == Some("0"), "the replica still has an errant transaction");
+    wait::every(AGAIN, "the replica to be a candidate again", OVER_WITHIN, async || {
         stage.group.json(&["switchover", &primary, "--to", &address, "--dry-run"]).await.ok()
     })
     .await?;
@@ -60,12 +62,15 @@ async fn renewed(stage: &mut Stage<'_>) -> Result<()> {
     stage.primary().admin(&["ALTER USER 'repl'@'%' IDENTIFIED BY 'another one'"]).await?;
     stage.mark_fault();
     stage.fault_is_in_place();
-    let (code, said) = stage.group.verb(&renew).await?;
-    ensure!(code != 0 && said.contains("does not let the account"), "it was given the old password: {said}");
+    let (code, output) = stage.group.verb(&renew).await?;
+    ensure!(
+        code != 0 && output.contains("rejects the configured replication account"),
+        "the replica was given the old password: {output}"
+    );
     for node in &stage.group.nodes {
         std::fs::write(node.log().with_file_name("replication.password"), "another one")?;
     }
-    wait::every(AGAIN, "the new password to be given", OVER_WITHIN, async || {
+    wait::every(AGAIN, "the replica to be given the new password", OVER_WITHIN, async || {
         stage.group.json(&renew).await.ok()
     })
     .await?;
@@ -80,30 +85,31 @@ async fn purged(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.change(&["replica", "stop", &late]).await?;
     stage.mark_fault();
     stage.fault_is_in_place();
-    let written = async |statement: &str, table: &str| {
+    let write_and_wait = async |statement: &str, table: &str| {
         primary.admin(&[statement, &format!("CREATE TABLE app.{table} (id INT PRIMARY KEY)")]).await?;
         wait::every(AGAIN, "a new table to arrive", OVER_WITHIN, async || {
             source.root(OVER_WITHIN).value(&format!("SELECT COUNT(*) FROM app.{table}")).await.ok()
         })
         .await
     };
-    written("DO 0", "missed").await?;
+    write_and_wait("DO 0", "missed").await?;
     stage.group.change(&["flush-logs", &address]).await?;
     let newest = source.root(OVER_WITHIN).column("SHOW BINARY LOGS").await?.pop().context("no binlog")?;
     let purge = ["purge-logs", &address, "--before", &newest];
-    let (code, said) = stage.group.verb(&purge).await?;
-    ensure!(code != 0 && said.contains("BINLOG"), "the missing grant is not named: {said}");
+    let (code, output) = stage.group.verb(&purge).await?;
+    ensure!(code != 0 && output.contains("BINLOG"), "the missing grant is not named: {output}");
     let grant = match stage.topology.flavor {
         Flavor::Mysql => "GRANT BINLOG_ADMIN ON *.* TO 'quorate'@'%'",
         Flavor::Mariadb => "GRANT BINLOG ADMIN ON *.* TO 'quorate'@'%'",
     };
-    written(grant, "granted").await?;
+    write_and_wait(grant, "granted").await?;
     stage.group.change(&purge).await?;
     // MariaDB keeps a binlog until its transactions are flushed.
     wait::every(AGAIN, "the move to be refused", OVER_WITHIN, async || {
         stage.group.change(&purge).await.ok()?;
-        let (code, said) = stage.group.verb(&["move", &late, "--below", &address, "--dry-run"]).await.ok()?;
-        (code != 0 && said.contains("has purged")).then_some(())
+        let (code, output) =
+            stage.group.verb(&["move", &late, "--below", &address, "--dry-run"]).await.ok()?;
+        (code != 0 && output.contains("has purged")).then_some(())
     })
     .await?;
     stage.group.change(&["replica", "start", &late]).await?;

@@ -1,4 +1,5 @@
-//! Clocks that step, and machines that were suspended: a group goes by elapsed time (P10), and by nothing that was said before.
+//! Wall clock steps and suspended machines. The group must rely on elapsed time (P10), and must not act on
+//! information from before a suspension.
 
 use super::{Scenario, of_operators};
 use crate::{
@@ -9,11 +10,11 @@ use rustix::process::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "wall-clocks-step",
-        "C1, C3: wall clocks of nodes are stepped by an hour, the leader's within a block, and primaries die",
+        "C1, C3: the nodes' wall clocks step by an hour, the leader's during a failover cooldown, \
+         and two primaries die",
         |stage| Box::pin(wall_clocks_step(stage)),
     )
     .ends(&[Outcome::Refused])
@@ -21,55 +22,58 @@ pub const ALL: &[Scenario] = &[
     .with_dials(),
     Scenario::new(
         "suspended-nodes",
-        "Machines of nodes are suspended, the leader's or all, while the primary dies: replaced once",
+        "The machines of some or all nodes are suspended while the primary dies: exactly one \
+         failover follows",
         |stage| Box::pin(suspended_nodes(stage)),
     )
     .varying(&["the leader", "all", "a follower"])
     .with_dials(),
 ];
 
-/// How far wall clocks are off, seconds.
+/// The size of the clock step, in seconds.
 const HOUR: i64 = 3_600;
-/// How long machines are suspended: the others have replaced the primary by then, and what was said before is stale.
+/// How long the machines are suspended. By then the other nodes have replaced the primary, and earlier probe
+/// results are stale.
 const SUSPENDED: Duration = Duration::from_secs(6);
 
-/// C1, C3: a follower's wall clock is off when the primary dies; then the leader's steps, and the next primary dies within the
-/// block, which holds.
+/// C1, C3: kills the primary while a follower's wall clock is wrong. Then steps the leader's clock and kills
+/// the next primary during the cooldown, which must still block a failover.
 pub async fn wall_clocks_step(stage: &mut Stage<'_>) -> Result<()> {
-    let by = if stage.record.variant == "back" { -HOUR } else { HOUR };
-    let leads = stage.group.leader().await?;
-    let follower = stage.group.nodes.iter().find(|node| node.id != leads).context("no follower")?;
-    follower.dials()?.set_wall(by)?;
+    let offset_s = if stage.record.variant == "back" { -HOUR } else { HOUR };
+    let leader_id = stage.group.leader().await?;
+    let follower = stage.group.nodes.iter().find(|node| node.id != leader_id).context("no follower")?;
+    follower.dials()?.set_wall(offset_s)?;
     super::of_primaries::kill(stage).await?;
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
     }
     let leader = stage.group.node(stage.group.leader().await?);
-    leader.dials()?.set_wall(by)?;
+    leader.dials()?.set_wall(offset_s)?;
     if !of_operators::next_is_refused(stage).await? {
         return Ok(());
     }
-    was_off(stage, by).await?;
+    was_off(stage, offset_s).await?;
     for node in &stage.group.nodes {
         node.dials()?.set_wall(0)?;
     }
     of_operators::acknowledged(stage).await
 }
 
-/// Looks whether it was: the refusal bears the leader's wall time.
-async fn was_off(stage: &Stage<'_>, by: i64) -> Result<()> {
+/// Verifies that the fault was injected: the refusal event must carry the leader's shifted wall time.
+async fn was_off(stage: &Stage<'_>, offset_s: i64) -> Result<()> {
     let now_ms = wall::now();
     let events = stage.group.events().await?;
     let times =
         events.iter().filter(|e| e["kind"] == "recovery_refused").filter_map(|e| e["time_ms"].as_f64());
-    let off = |at: f64| (at - now_ms - by as f64 * 1_000.0).abs() < 600_000.0;
-    match times.into_iter().any(off) {
+    let is_shifted = |at: f64| (at - now_ms - offset_s as f64 * 1_000.0).abs() < 600_000.0;
+    match times.into_iter().any(is_shifted) {
         true => Ok(()),
-        false => Err(rig_failure("the leader's wall clock was not off when it refused")),
+        false => Err(rig_failure("the leader's wall clock was not shifted when it refused the recovery")),
     }
 }
 
-/// C4: machines of nodes are suspended, the primary dies, they wake. It is replaced once.
+/// C4: suspends the machines of some nodes, kills the primary, and resumes them. Exactly one failover must
+/// follow.
 pub async fn suspended_nodes(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let chosen = |node: &&Arc<Node>| match stage.record.variant.as_str() {
@@ -88,7 +92,7 @@ pub async fn suspended_nodes(stage: &mut Stage<'_>) -> Result<()> {
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
-    // The length of the fault.
+    // This sleep is the duration of the fault.
     tokio::time::sleep(SUSPENDED).await;
     for (node, since) in &suspended {
         node.dials()?.hold_back(since.elapsed())?;
@@ -103,7 +107,7 @@ pub async fn suspended_nodes(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.wait_ready().await
 }
 
-/// Looks whether it was suspended: it says so itself.
+/// Verifies that the fault was injected: the node must log that it was suspended.
 async fn noticed(node: &Node) -> Result<()> {
     wait::until("a node to notice its suspension", Duration::from_secs(10), async || {
         std::fs::read_to_string(node.log()).is_ok_and(|log| log.contains("slept=true")).then_some(())

@@ -13,7 +13,6 @@ use rustix::process::Signal;
 use serde_json::Value;
 use std::time::Duration;
 
-/// The scenarios of this file.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "semi-sync-restarts",
@@ -53,7 +52,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "unrecorded-acker",
         "While a replica is down a new semi-sync replica is attached by hand, acknowledges alone, and dies with the primary: \
-         nobody is promoted without its writes",
+         no server is promoted without its writes",
         |stage| Box::pin(unrecorded_acker(stage)),
     )
     .ends(&[Outcome::Cancelled])
@@ -175,7 +174,7 @@ async fn rolling_upgrade(stage: &mut Stage<'_>) -> Result<()> {
         .await?;
     }
     if waits_for_acks(&stage.primary()).await != Some(true) {
-        stage.record.violations.push("semi-sync ended with the upgrade".into());
+        stage.record.violations.push("semi-sync is off after the upgrade".into());
     }
     let mut granted = 0;
     for replica in stage.topology.others(stage.primary) {
@@ -197,7 +196,7 @@ async fn rack_power(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.change(&["policy", "set", "semi_sync_ackers=exact"]).await?;
     turn_semi_sync_on(stage).await?;
     let primary = stage.primary();
-    // The acker stands in another rack.
+    // The acker is in another rack and survives.
     let neighbour = wait::every(POLL_INTERVAL, "exactly one replica to acknowledge", TIMEOUT, async || {
         let (second, third) = (stage.topology.server(2), stage.topology.server(3));
         match (acknowledges(&second).await?, acknowledges(&third).await?) {
@@ -255,7 +254,7 @@ async fn unrecorded_acker(stage: &mut Stage<'_>) -> Result<()> {
     survivor.signal(Signal::CONT)?;
     stage.fault_is_in_place();
     let outcome =
-        wait::every(POLL_INTERVAL, "the failover to be given up or published", TIMEOUT, async || {
+        wait::every(POLL_INTERVAL, "the failover to be aborted or published", TIMEOUT, async || {
             let events = stage.group.events().await.ok()?;
             events.into_iter().find(|event| event["kind"] == "undoing" || event["kind"] == "published")
         })
