@@ -1,4 +1,4 @@
-//! Disks of nodes: full, slow, failing, damaged, lost.
+//! Faults of the nodes' disks: full, slow, failing, corrupted and lost.
 
 use super::Scenario;
 use crate::{node::Node, process, record::Outcome, rig_error::rig_failure, stage::Stage, wait};
@@ -8,7 +8,6 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new("full-disk-of-leader", "S2: the leader's disk is full, and the primary dies", |stage| {
         Box::pin(full_disk_of_leader(stage))
@@ -16,12 +15,12 @@ pub const ALL: &[Scenario] = &[
     .in_namespaces(),
     Scenario::new(
         "slow-disks",
-        "S3: the leader's syncs take 200 ms longer, or everybody's, and the primary dies",
+        "S3: fsync takes 200 ms longer on the leader or on all nodes, and the primary dies",
         |stage| Box::pin(slow_disks(stage)),
     )
     .varying(&["of the leader", "of all"])
     .with_dials(),
-    Scenario::new("failing-disk-of-leader", "S4: the leader's syncs fail, and the primary dies", |stage| {
+    Scenario::new("failing-disk-of-leader", "S4: fsync fails on the leader, and the primary dies", |stage| {
         Box::pin(failing_disk_of_leader(stage))
     })
     .with_dials(),
@@ -29,20 +28,22 @@ pub const ALL: &[Scenario] = &[
         Box::pin(damaged_state(stage))
     })
     .varying(&["of its log", "of its mark"]),
-    Scenario::new("majority-wiped", "S7: all but one do: nothing may happen", |stage| {
-        Box::pin(majority_wiped(stage))
-    })
+    Scenario::new(
+        "majority-wiped",
+        "S7: all nodes but one lose their data, and the primary dies: nothing may happen",
+        |stage| Box::pin(majority_wiped(stage)),
+    )
     .ends(&[Outcome::Nothing]),
 ];
 
-/// Of the small file system a node's state is put on: three times what must be free for a node to start.
+/// The mount option that sizes the small file system: three times the free space that a node needs to start.
 const SMALL: &str = "size=192m";
 /// How much longer a slow sync takes.
 const SLOW_SYNC: Duration = Duration::from_millis(200);
 const PATIENT: Duration = Duration::from_secs(60);
 
-/// S2: no room is left on the leader's disk. It gives its office up; the dead primary is replaced without it, and it comes
-/// back when there is room.
+/// S2: fills the leader's disk. The node must step down, the others must replace the dead primary, and the
+/// node must return once there is free space.
 pub async fn full_disk_of_leader(stage: &mut Stage<'_>) -> Result<()> {
     let node = stage.group.node(stage.group.leader().await?);
     let small = SmallDisk::under(stage, &node).await?;
@@ -56,7 +57,7 @@ pub async fn full_disk_of_leader(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await?;
     small.empty()?;
     if !node.is_running() {
-        stage.say(format!("node {} had ended", node.id));
+        stage.say(format!("node {} had exited", node.id));
         node.launch(stage.run_dir)?;
     }
     stage.group.wait_ready().await?;
@@ -66,7 +67,7 @@ pub async fn full_disk_of_leader(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.wait_ready().await
 }
 
-/// S3: syncs take long, the leader's or everybody's. The dead primary is replaced all the same.
+/// S3: slows down fsync on the leader or on all nodes. The dead primary must still be replaced.
 pub async fn slow_disks(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.node(stage.group.leader().await?);
     let slow = if stage.record.variant == "of all" { stage.group.nodes.clone() } else { vec![leader] };
@@ -84,8 +85,8 @@ pub async fn slow_disks(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.wait_ready().await
 }
 
-/// S4: the leader's syncs fail, and the primary dies. It promises nothing any more, another replaces the primary, and it comes
-/// back when its disk does.
+/// S4: makes fsync fail on the leader and kills the primary. The node must stop acknowledging log entries,
+/// another node must run the failover, and the node must return once its disk works again.
 pub async fn failing_disk_of_leader(stage: &mut Stage<'_>) -> Result<()> {
     let node = stage.group.node(stage.group.leader().await?);
     node.dials()?.fail_syncs(true)?;
@@ -96,24 +97,25 @@ pub async fn failing_disk_of_leader(stage: &mut Stage<'_>) -> Result<()> {
     met(&node)?;
     node.dials()?.fail_syncs(false)?;
     if node.is_running() {
-        stage.record.reason = "the node went on".into();
+        stage.record.reason = "the node kept running".into();
         node.kill().await?;
     } else {
-        stage.record.reason = "the node had ended".into();
+        stage.record.reason = "the node had exited".into();
     }
     node.launch(stage.run_dir)?;
     stage.group.wait_ready().await
 }
 
-/// Looks whether the fault was there: its library counts.
+/// Verifies that the fault was injected, using the preloaded library's count of affected fsync calls.
 fn met(node: &Node) -> Result<()> {
     match node.dials()?.syncs_met()? {
-        0 => Err(rig_failure(format!("no sync of node {} met the fault", node.id))),
+        0 => Err(rig_failure(format!("no fsync call of node {} hit the injected fault", node.id))),
         _ => Ok(()),
     }
 }
 
-/// S6: a bit of a follower's state flips while it is down. It starts whole, or not at all; the others do its work.
+/// S6: flips a bit in a stopped follower's data. The node must start with intact state or not at all, and the
+/// others must still fail over.
 pub async fn damaged_state(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let node = stage.group.node(leader % stage.group.nodes.len() as u64 + 1);
@@ -134,7 +136,7 @@ pub async fn damaged_state(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await
 }
 
-/// S7: all but one voter lose their data directories: there is no majority left that knows anything.
+/// S7: wipes the data directories of all voters but one, so that no majority has the group's state.
 pub async fn majority_wiped(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let others: Vec<u64> = stage.group.nodes.iter().map(|node| node.id).filter(|id| *id != leader).collect();
@@ -150,15 +152,15 @@ pub async fn majority_wiped(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(Duration::from_secs(8)).await?;
     super::sent::accuse(stage)?;
     if stage.record.outcome == Outcome::Nothing {
-        stage.record.reason = "one true voter was left".into();
+        stage.record.reason = "only one voter still had its data".into();
     }
     Ok(())
 }
 
-/// Makes that node the leader; one who leads already, or whose time it is not, is asked again.
+/// Makes the node the leader. The transfer is retried, because it can be refused temporarily.
 async fn lead(stage: &Stage<'_>, node: u64) -> Result<()> {
     let number = node.to_string();
-    wait::every(Duration::from_millis(250), "the node to lead again", PATIENT, async || {
+    wait::every(Duration::from_millis(250), "the node to become the leader again", PATIENT, async || {
         if stage.group.leader().await.ok()? == node {
             return Some(());
         }
@@ -168,23 +170,23 @@ async fn lead(stage: &Stage<'_>, node: u64) -> Result<()> {
     .await
 }
 
-/// A file system of its own for one node's state, so that it alone can be full.
+/// A separate file system for one node's data, so that only this node's disk fills up.
 struct SmallDisk {
-    /// What the node knows as its directory.
+    /// The node's data directory, which is a bind mount of a directory below `root`.
     at: PathBuf,
-    /// Where the file system is; the node's directory is one of it, beside what fills it.
+    /// The mount point of the file system, which holds the node's data and the filler file.
     root: PathBuf,
 }
 
 impl SmallDisk {
-    /// The node is stopped, moved, and started again.
+    /// Stops the node, moves its data to a new small file system, and restarts it.
     async fn under(stage: &Stage<'_>, node: &Node) -> Result<SmallDisk> {
         node.kill().await?;
         let at = node.data_dir();
         let root = at.with_extension("small");
         std::fs::create_dir_all(&root)?;
         process::run("mount", &["-t", "tmpfs", "-o", SMALL, "tmpfs", &root.display().to_string()])
-            .map_err(|error| rig_failure(format!("a small file system: {error:#}")))?;
+            .map_err(|error| rig_failure(format!("mounting a small file system: {error:#}")))?;
         let (from, inside) = (at.display().to_string(), root.join("data").display().to_string());
         process::run("cp", &["-a", &from, &inside])?;
         process::run("mount", &["--bind", &inside, &from])?;
@@ -193,7 +195,7 @@ impl SmallDisk {
         Ok(SmallDisk { at, root })
     }
 
-    /// Writes until there is no room, and sees that there is none.
+    /// Writes to the filler file until not even one byte fits.
     fn fill(&self) -> Result<()> {
         let mut file = std::fs::File::create(self.filler())?;
         for size in [1 << 20, 1 << 12, 1] {
@@ -210,14 +212,14 @@ impl SmallDisk {
     }
 
     fn empty(&self) -> Result<()> {
-        std::fs::remove_file(self.filler()).context("making room")
+        std::fs::remove_file(self.filler()).context("removing the filler file")
     }
 
     fn filler(&self) -> PathBuf {
         self.root.join("filler")
     }
 
-    /// The node must not run. Its state goes back to the disk of the others.
+    /// Moves the node's data back to the shared disk. The node must be stopped.
     fn unmount(self) -> Result<()> {
         let (at, inside) = (self.at.display().to_string(), self.root.join("data").display().to_string());
         process::run("umount", &[&at])?;
@@ -228,7 +230,8 @@ impl SmallDisk {
     }
 }
 
-/// The largest file of the log, or that of the vote.
+/// Returns the file to corrupt: the high-water mark's file or the largest other file, depending on the
+/// variant.
 fn victim(data: &Path, variant: &str) -> Result<PathBuf> {
     let mut files = Vec::new();
     walk(data, &mut files)?;
@@ -253,7 +256,7 @@ fn walk(dir: &Path, files: &mut Vec<(u64, PathBuf)>) -> Result<()> {
     Ok(())
 }
 
-/// One bit in the middle of what is written there: a file may have been made longer than its content.
+/// Flips one bit in the middle of the file's content, ignoring preallocated zeros at the end.
 fn flip(path: &Path) -> Result<()> {
     let bytes = std::fs::read(path)?;
     let written = bytes.iter().rposition(|byte| *byte != 0).context("an empty file")?;

@@ -1,5 +1,5 @@
-//! A primary that is frozen and thawed in the midst of its failover, or when that was given up: a fence may lie in its
-//! socket, and land at its thaw.
+//! A primary is frozen, and thawed during its failover or after the failover was aborted. A fence statement
+//! may be waiting in its socket buffer and execute when it thaws.
 
 use super::{Scenario, rest::come_to_rest};
 use crate::{
@@ -12,27 +12,47 @@ use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
-    Scenario::new("frozen-undo", "SIGSTOP of the primary while nobody may be promoted, SIGCONT: it is open again, whatever fence landed", |stage| Box::pin(undo(stage))).ends(&[Outcome::Cancelled]),
-    Scenario::new("frozen-supersede", "The same, but then somebody may: the failover that is being undone stands in nobody's way", |stage| Box::pin(supersede(stage))).with_two_writers(),
-    Scenario::new("freeze-into-recovery", "M3: SIGSTOP of the primary for 2 s, or until a recovery began, and SIGCONT in the midst of it", |stage| Box::pin(freeze_into_recovery(stage))).ends(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing]).varying(&["for 2 s", "until a recovery began"]).with_two_writers(),
+    Scenario::new(
+        "frozen-undo",
+        "The primary is frozen while no replica may be promoted, then thawed: it ends up writable \
+         even if a late fence executes",
+        |stage| Box::pin(undo(stage)),
+    )
+    .ends(&[Outcome::Cancelled]),
+    Scenario::new(
+        "frozen-supersede",
+        "The primary is frozen while no replica may be promoted, then one may: a new failover \
+         supersedes the rollback",
+        |stage| Box::pin(supersede(stage)),
+    )
+    .with_two_writers(),
+    Scenario::new(
+        "freeze-into-recovery",
+        "M3: the primary is frozen for 2 s or until a recovery begins, and thawed during the recovery",
+        |stage| Box::pin(freeze_into_recovery(stage)),
+    )
+    .ends(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
+    .varying(&["for 2 s", "until a recovery began"])
+    .with_two_writers(),
 ];
 
-/// Longer than an undo of anything else may take (15 s): one that gives up on the old primary has done so by then.
+/// How long the primary stays frozen. This exceeds the 15 s limit of other rollbacks, so a rollback that
+/// wrongly abandons the old primary has done so by then.
 const OPEN_FOR: Duration = Duration::from_secs(17);
 
-/// Stopped for a while, thawed: writes go on there, and the recovery ends cancelled.
+/// Freezes the primary for a while and thaws it. Writes must resume on it, and the recovery must end as
+/// cancelled.
 pub async fn undo(stage: &mut Stage<'_>) -> Result<()> {
     give_up(stage).await?;
     stage.await_nothing(OPEN_FOR).await?;
-    let still = stage.group.recoveries().await?;
-    if still.iter().all(|r| r.state != "running") && !none_sent(stage)? {
-        stage.record.violations.push("every recovery has ended while a fence may still land".into());
+    let while_frozen = stage.group.recoveries().await?;
+    if while_frozen.iter().all(|r| r.state != "running") && !none_sent(stage)? {
+        stage.record.violations.push("all recoveries have ended although a fence may still execute".into());
     }
-    let back = Instant::now();
+    let thawed_at = Instant::now();
     stage.primary().signal(Signal::CONT)?;
-    let opened = wait::every(
+    let resumed = wait::every(
         Duration::from_millis(50),
         "the recovery to end, the primary to be writable, and writes on it",
         RECOVER_WITHIN,
@@ -40,17 +60,18 @@ pub async fn undo(stage: &mut Stage<'_>) -> Result<()> {
             let recoveries = stage.group.recoveries().await.ok()?;
             let ended = recoveries.iter().all(|r| r.state == "cancelled");
             let writable = stage.primary().is_read_only().await == Some(false);
-            let writes = stage.client().acks().iter().any(|a| a.server == 1 && a.at > back);
+            let writes = stage.client().acks().iter().any(|a| a.server == 1 && a.at > thawed_at);
             (ended && writable && writes).then_some(())
         },
     )
     .await;
     stage.record.outcome = Outcome::Cancelled;
-    let landed = stage.watch().first(1, Seen::ReadOnly, back).is_some();
+    let was_fenced = stage.watch().first(1, Seen::ReadOnly, thawed_at).is_some();
     stage.record.reason =
-        if landed { "a fence landed at the thaw and was undone" } else { "no fence landed" }.into();
-    match opened {
-        // What was seen last must stay: nothing may come later.
+        if was_fenced { "a fence executed after the thaw and was undone" } else { "no fence executed" }
+            .into();
+    match resumed {
+        // The primary must stay writable: no fence may execute later.
         Ok(()) => stays_open(stage).await,
         Err(error) => {
             stage.record.violations.push(format!("{error:#}"));
@@ -59,7 +80,7 @@ pub async fn undo(stage: &mut Stage<'_>) -> Result<()> {
     }
 }
 
-/// Somebody may be promoted after all: the next failover supersedes the one that is being undone.
+/// Allows promotions again while the failover is being rolled back. The next failover must supersede it.
 pub async fn supersede(stage: &mut Stage<'_>) -> Result<()> {
     let since = give_up(stage).await?;
     rules(stage, "neutral").await?;
@@ -69,7 +90,7 @@ pub async fn supersede(stage: &mut Stage<'_>) -> Result<()> {
         return stage.topology.server(1).signal(Signal::CONT);
     }
     if stage.group.recoveries().await?.iter().any(superseded) {
-        stage.record.reason = "it superseded the one that was being undone".into();
+        stage.record.reason = "the failover superseded the one that was being rolled back".into();
     } else if none_sent(stage)? {
         stage.record.reason = "no fence could be sent: nothing was left to supersede".into();
     } else {
@@ -80,7 +101,7 @@ pub async fn supersede(stage: &mut Stage<'_>) -> Result<()> {
         .await
 }
 
-/// M3: stopped for longer than a primary may be silent, and alive again in the midst of its replacement.
+/// M3: freezes the primary for longer than the failure detection time, and thaws it during the failover.
 pub async fn freeze_into_recovery(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let begun = Instant::now();
@@ -96,7 +117,7 @@ pub async fn freeze_into_recovery(stage: &mut Stage<'_>) -> Result<()> {
     come_to_rest(stage).await
 }
 
-/// Waits for a recovery, but not for ever: none may come.
+/// Waits for a recovery to begin. Returns `None` if none begins in time, which is not a failure.
 async fn began(stage: &Stage<'_>) -> Option<()> {
     wait::every(Duration::from_millis(10), "a recovery", Duration::from_secs(10), async || {
         let recoveries = stage.group.recoveries().await.ok()?;
@@ -106,7 +127,8 @@ async fn began(stage: &Stage<'_>) -> Option<()> {
     .ok()
 }
 
-/// Freezes the primary while every replica is forbidden as a candidate, until the group says that the fence is unknown.
+/// Freezes the primary while no replica may be promoted, and waits until the group reports the outcome of the
+/// fence as unknown.
 async fn give_up(stage: &mut Stage<'_>) -> Result<Instant> {
     rules(stage, "must_not").await?;
     let primary = stage.primary();
@@ -129,17 +151,19 @@ async fn give_up(stage: &mut Stage<'_>) -> Result<Instant> {
     Ok(since)
 }
 
-/// Whether no node could begin a fence: each had lost its session to the frozen server (a busy machine held the node up,
-/// and it dropped what it had open), and got no other. Then nothing can land, and the recovery ends without waiting.
+/// Returns whether no node could send a fence. This happens when every node stalled on a busy machine,
+/// dropped its session to the frozen server and could not reconnect. No fence can execute later, so the
+/// recovery ends without waiting.
 fn none_sent(stage: &Stage<'_>) -> Result<bool> {
     let mut logs = String::new();
     for node in &stage.group.nodes {
-        logs += &std::fs::read_to_string(node.log()).context("a node's log")?;
+        logs += &std::fs::read_to_string(node.log()).context("reading a node's log")?;
     }
     Ok(all_refused(&logs))
 }
 
-/// Of the fences of recoveries that the nodes' logs tell of.
+/// Returns whether the logs show at least one fence attempt by a recovery, and all attempts were refused
+/// before being sent.
 fn all_refused(logs: &str) -> bool {
     let of_driver = logs.lines().filter(|line| line.contains("server::driver: fence "));
     let ends: Vec<&str> = of_driver.filter_map(|line| line.split_once(" end=")).map(|(_, end)| end).collect();
@@ -155,7 +179,8 @@ async fn rules(stage: &Stage<'_>, rule: &str) -> Result<()> {
 
 async fn stays_open(stage: &mut Stage<'_>) -> Result<()> {
     let since = Instant::now();
-    // Absence has no fact to wait for: three probes of a primary and the standing orders' pace would show it.
+    // There is no event to wait for. This covers three probes of the primary and the retry interval of
+    // pending fences.
     tokio::time::sleep(Duration::from_secs(3)).await;
     if stage.watch().first(1, Seen::ReadOnly, since).is_some() {
         stage.record.violations.push("the primary became read-only after the recovery had ended".into());
@@ -168,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_fence_that_was_sent_may_land() {
+    fn all_refused_is_false_if_any_fence_was_sent() {
         let said =
             |end: &str| format!("INFO quorate::server::driver: fence node=1 step=fence on h:1 end={end}\n");
         let refused = said("refused: no session to h:1: no greeting within 999 ms");

@@ -1,11 +1,11 @@
-//! Servers that are not who they seem to be: two sources, another network card, other groups' members.
+//! Servers whose identity or ownership is ambiguous: a changed network card, a replica with two sources, and
+//! servers of another group.
 
 use super::Scenario;
 use crate::{record::Outcome, stage::Stage, wait};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "another-network-card",
@@ -16,12 +16,14 @@ pub const ALL: &[Scenario] = &[
     .with_two_writers(),
     Scenario::new(
         "two-sources",
-        "A replica has a second source, of no cluster: only the channel that belongs here follows the new primary",
+        "A replica has a second source outside the cluster: only the cluster's channel is repointed \
+         to the new primary",
         |stage| Box::pin(two_sources(stage)),
     ),
     Scenario::new(
         "another-groups-servers",
-        "A second group of the same name meets the servers of the first: it adopts none, and says whose they are",
+        "A second group with the same name discovers the first group's servers: it adopts none, and \
+         reports their owner",
         |stage| Box::pin(another_groups_servers(stage)),
     )
     .ends(&[Outcome::Nothing]),
@@ -29,7 +31,8 @@ pub const ALL: &[Scenario] = &[
 
 const PATIENT: Duration = Duration::from_secs(30);
 
-/// MariaDB makes `server_uid` of the card and the port; MySQL knows itself by its data directory.
+/// Restarts the old primary with another MAC address. MariaDB derives `server_uid` from the MAC address and
+/// the port, whereas MySQL stores its UUID in the data directory.
 async fn another_card(stage: &mut Stage<'_>) -> Result<()> {
     marked(stage).await?;
     let since = stage.mark_fault();
@@ -51,7 +54,7 @@ async fn another_card(stage: &mut Stage<'_>) -> Result<()> {
 
 async fn two_sources(stage: &mut Stage<'_>) -> Result<()> {
     let replica = stage.topology.server(3);
-    // A domain of its own, as MariaDB wants it of each source; MySQL tells them apart by itself.
+    // MariaDB needs a separate GTID domain for each source. MySQL distinguishes sources by UUID.
     let domain: &[&str] = match stage.topology.flavor {
         crate::flavor::Flavor::Mariadb => &["--gtid-domain-id=7"],
         crate::flavor::Flavor::Mysql => &[],
@@ -72,31 +75,32 @@ async fn two_sources(stage: &mut Stage<'_>) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let (new, others) = (stage.primary().address(), west.address());
+    let (new, foreign) = (stage.primary().address(), west.address());
     wait::every(
         Duration::from_millis(50),
-        "its own channel to follow the new primary",
+        "the cluster's channel to be repointed to the new primary",
         PATIENT,
-        async || (replica.follows(&new).await && replica.follows(&others).await).then_some(()),
+        async || (replica.follows(&new).await && replica.follows(&foreign).await).then_some(()),
     )
     .await?;
     if replica.channels().await.len() != 2 {
-        stage.record.violations.push("the replica has not its two channels any more".into());
+        stage.record.violations.push("the replica no longer has two channels".into());
     }
     let members = stage.group.json(&["topology", &new]).await?.to_string();
-    if members.contains(&others) {
+    if members.contains(&foreign) {
         stage.record.violations.push("the foreign source was adopted".into());
     }
     Ok(())
 }
 
-/// The mark by which the servers are known is made some seconds after their adoption, and replicates.
+/// Waits for the ownership marker to reach a replica. The group creates it a few seconds after adopting the
+/// servers.
 async fn marked(stage: &Stage<'_>) -> Result<()> {
     let marked = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
                   AND TABLE_NAME LIKE 'in\\_care\\_of\\_%'";
     let replica = stage.topology.server(2);
     let mut db = replica.root(PATIENT);
-    wait::every(Duration::from_millis(100), "the mark of the first group", PATIENT, async || {
+    wait::every(Duration::from_millis(100), "the first group's ownership marker", PATIENT, async || {
         (db.value(marked).await.ok()??.as_str() != "0").then_some(())
     })
     .await
@@ -108,25 +112,27 @@ async fn another_groups_servers(stage: &mut Stage<'_>) -> Result<()> {
     let second = stage.group.strangers(stage.run_dir, stage.net, 3, "second").await?;
     second.init().await?;
     stage.mark_fault();
-    let (code, said) = second.verb(&["discover", &replica.address()]).await.context("no answer")?;
+    let (code, output) = second.verb(&["discover", &replica.address()]).await.context("no answer")?;
     stage.fault_is_in_place();
-    if code == 0 || !said.contains("in the care of another group") {
-        stage.record.violations.push(format!("the second group said ({code}): {said}"));
+    if code == 0 || !output.contains("managed by another Quorate group") {
+        stage.record.violations.push(format!("`discover` in the second group exited with {code}: {output}"));
     }
     let adopted = second.json(&["clusters"]).await?;
     if adopted.as_array().is_none_or(|clusters| !clusters.is_empty()) {
         stage.record.violations.push(format!("the second group adopted {adopted}"));
     }
     stage.await_nothing(Duration::from_secs(3)).await?;
-    // By a command of its own it may; the first group then keeps its hands off, as soon as it reads the mark.
+    // An explicit `take-over` is allowed. The first group must stop managing the cluster once it reads the
+    // new marker.
     stage.group.json(&["policy", "set", "inventory_interval_ms=1000"]).await?;
-    // Where its leader changes meanwhile it says that the marks were not changed, and a person asks again.
+    // If the second group's leader changes meanwhile, the command reports that the markers were not changed
+    // and must be repeated.
     wait::every(Duration::from_millis(500), "the second group to take it over", PATIENT, async || {
         let taken = second.json(&["take-over", &replica.address()]).await.ok()?;
         (!taken.to_string().contains("still name another group")).then_some(())
     })
     .await?;
-    wait::every(Duration::from_millis(200), "the first group says whose it is now", PATIENT, async || {
+    wait::every(Duration::from_millis(200), "the first group to report the new owner", PATIENT, async || {
         let problems = stage.group.json(&["problems"]).await.ok()?;
         problems.to_string().contains("AnotherGroupsCluster").then_some(())
     })
@@ -136,7 +142,7 @@ async fn another_groups_servers(stage: &mut Stage<'_>) -> Result<()> {
         stage
             .record
             .violations
-            .push(format!("after it took one cluster over the second group has {adopted}"));
+            .push(format!("after taking over one cluster, the second group has {adopted}"));
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Moving over from orchestrator: its configuration is imported, the printed lines are applied, and the hooks that run are
+//! Migration from orchestrator: its configuration is imported, the printed lines are applied, and the hooks
+//! that run are
 //! compared with those that orchestrator would run.
 
 use super::Scenario;
@@ -11,7 +12,6 @@ use std::{
     time::Duration,
 };
 
-/// The scenarios of this file.
 pub const ALL: &[Scenario] = &[Scenario::new(
     "imported-from-orchestrator",
     "The primary dies after an import: orchestrator's hooks run once and in order, and a banned replica is not promoted",
@@ -49,15 +49,16 @@ fn configuration(log: &Path, banned: &str) -> Value {
     })
 }
 
-/// Imports before any server is discovered, and does what the import prints.
+/// Imports the configuration before any server is discovered, and applies the settings that the import
+/// prints.
 async fn import(stage: &mut Stage<'_>) -> Result<()> {
     let (log, file) = (log_file(stage), stage.run_dir.path().join("orchestrator.conf.json"));
     fs::write(&log, "")?;
     fs::write(&file, configuration(&log, &banned(stage)?).to_string())?;
-    let words = ["import", "orchestrator", "--config", file.to_str().context("the path is no text")?];
+    let args = ["import", "orchestrator", "--config", file.to_str().context("the path is no text")?];
     // The nodes may not have agreed on their feature level yet.
     let printed = wait::every(INTERVAL, "the import to succeed", SOON, async || {
-        let (code, printed) = stage.group.run(&stage.group.endpoints(), &words, 60).await.ok()?;
+        let (code, printed) = stage.group.run(&stage.group.endpoints(), &args, 60).await.ok()?;
         (code == 0).then_some(printed)
     })
     .await?;

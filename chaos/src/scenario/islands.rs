@@ -1,5 +1,6 @@
-//! Networks that take the primary away from the group, or the nodes from each other: another server must take over where
-//! a majority misses the primary for long enough, and the old primary is dealt with when it is back.
+//! Network partitions that separate the primary from the group, or the nodes from each other. A failover must
+//! follow if a majority cannot reach the primary for long enough, and the old primary must be fenced when it
+//! returns.
 
 use super::{Scenario, places, undisturbed};
 use crate::{
@@ -11,26 +12,70 @@ use anyhow::Result;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
-    Scenario::new("nodes-half-apart", "N5: two nodes do not hear each other, or one not the other, and the primary dies", |stage| Box::pin(nodes_half_apart(stage))).varying(&["a follower does not hear the leader", "the leader does not hear a follower", "leader and follower apart", "two followers apart"]).in_namespaces(),
-    Scenario::new("primary-datacenter-cut-off", "N6, N8: the primary's datacenter is cut off, with clients, a replica and a node, perhaps the leader", |stage| Box::pin(primary_datacenter(stage))).varying(&["with a follower", "with the leader"]).in_namespaces().with_two_writers(),
-    Scenario::new("flapping-link", "N10: the primary's link is down for 1 s each 2 s: nothing may happen", |stage| Box::pin(flapping_short(stage))).ends(&[Outcome::Nothing]).in_namespaces(),
-    Scenario::new("flapping-link-long", "N10: down for 4 s each 5 s: replaced once, and never again", |stage| Box::pin(flapping_long(stage))).in_namespaces().with_two_writers(),
-    Scenario::new("clients-only", "N13: only clients still reach the primary: replaced; with semi-sync it acknowledges nothing meanwhile", |stage| Box::pin(clients_only(stage))).varying(&["semi-sync", "asynchronous"]).in_namespaces().with_two_writers(),
-    Scenario::new("nodes-apart", "N14: no node hears another: nothing may happen, whatever the primary does, until they meet again", |stage| Box::pin(nodes_apart(stage))).in_namespaces(),
+    Scenario::new(
+        "nodes-half-apart",
+        "N5: traffic between two nodes is dropped in one or both directions, and the primary dies",
+        |stage| Box::pin(nodes_half_apart(stage)),
+    )
+    .varying(&[
+        "a follower does not hear the leader",
+        "the leader does not hear a follower",
+        "leader and follower apart",
+        "two followers apart",
+    ])
+    .in_namespaces(),
+    Scenario::new(
+        "primary-datacenter-cut-off",
+        "N6, N8: the primary's datacenter is cut off, with clients, a replica and a node, perhaps the leader",
+        |stage| Box::pin(primary_datacenter(stage)),
+    )
+    .varying(&["with a follower", "with the leader"])
+    .in_namespaces()
+    .with_two_writers(),
+    Scenario::new(
+        "flapping-link",
+        "N10: the primary's link is down for 1 s in every 2 s: nothing may happen",
+        |stage| Box::pin(flapping_short(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .in_namespaces(),
+    Scenario::new(
+        "flapping-link-long",
+        "N10: the primary's link is down for 4 s in every 5 s: exactly one failover",
+        |stage| Box::pin(flapping_long(stage)),
+    )
+    .in_namespaces()
+    .with_two_writers(),
+    Scenario::new(
+        "clients-only",
+        "N13: only clients can reach the primary: it is replaced, and with semi-sync it acknowledges \
+         no write meanwhile",
+        |stage| Box::pin(clients_only(stage)),
+    )
+    .varying(&["semi-sync", "asynchronous"])
+    .in_namespaces()
+    .with_two_writers(),
+    Scenario::new(
+        "nodes-apart",
+        "N14: all nodes are cut off from each other: nothing may happen until they reconnect, even \
+         if the primary dies",
+        |stage| Box::pin(nodes_apart(stage)),
+    )
+    .in_namespaces(),
 ];
 
-/// How long nothing must happen.
+/// How long the scenario checks that nothing happens.
 const WATCHED: Duration = Duration::from_secs(5);
-/// A link that is longer down than a primary may be silent.
+/// A link outage that is longer than the failure detection time.
 const DOWN: Duration = Duration::from_secs(4);
-/// And up in between.
+/// How long the link is up between long outages.
 const UP: Duration = Duration::from_secs(1);
-/// A link that is shorter down than that.
+/// A link outage that is shorter than the failure detection time.
 const SHORT: Duration = Duration::from_secs(1);
 
-/// N6, N8: the primary's datacenter is an island, a replica and a node in it; its clients reach both sides.
+/// N6, N8: isolates the primary's datacenter, which also holds a replica and a node. Clients can reach both
+/// sides.
 pub async fn primary_datacenter(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let count = stage.group.nodes.len() as u64;
@@ -47,7 +92,7 @@ pub async fn primary_datacenter(stage: &mut Stage<'_>) -> Result<()> {
     returns(stage, cuts).await
 }
 
-/// N13: only clients still reach the primary.
+/// N13: cuts the primary off from all nodes and replicas, but not from clients.
 pub async fn clients_only(stage: &mut Stage<'_>) -> Result<()> {
     let nodes = stage.group.nodes.iter().map(|node| node.place.ip);
     let others: Vec<IpAddr> = nodes.chain(stage.topology.others(1).iter().map(|s| s.place.ip)).collect();
@@ -59,7 +104,7 @@ pub async fn clients_only(stage: &mut Stage<'_>) -> Result<()> {
     returns(stage, vec![cut]).await
 }
 
-/// N5: two nodes do not hear each other, or one does not hear the other, while the primary dies.
+/// N5: drops traffic between two nodes, in one or both directions, and kills the primary.
 pub async fn nodes_half_apart(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let count = stage.group.nodes.len() as u64;
@@ -69,7 +114,7 @@ pub async fn nodes_half_apart(stage: &mut Stage<'_>) -> Result<()> {
         "a follower does not hear the leader" => Cut::from(&first.place, &[leading.place.ip])?,
         "the leader does not hear a follower" => Cut::to(&first.place, &[leading.place.ip])?,
         "leader and follower apart" => Cut::between(&first.place, &[leading.place.ip])?,
-        // Followers have nothing to tell each other until there is an election.
+        // Followers exchange no messages until there is an election.
         _ => Cut::between(&first.place, &[stage.group.node(other).place.ip])?,
     };
     let quiet = stage.record.variant == "two followers apart";
@@ -79,14 +124,16 @@ pub async fn nodes_half_apart(stage: &mut Stage<'_>) -> Result<()> {
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.await_recovery(&[1], since).await?;
-    // What they ask each other in a recovery (the fence, the marks) has met the filter by now.
+    // By now the requests that nodes exchange in a recovery (fence, GTID watermarks) have hit the packet
+    // filter.
     cut.wait_hit().await?;
     stage.fault_is_in_place();
     cut.heal()?;
     stage.group.wait_ready().await
 }
 
-/// N14: no node hears another. The living primary is not touched, the dead one not replaced, until they meet again.
+/// N14: cuts all nodes off from each other. Until they reconnect, they must neither touch a live primary nor
+/// replace a dead one.
 pub async fn nodes_apart(stage: &mut Stage<'_>) -> Result<()> {
     let mut cuts = Vec::new();
     for node in &stage.group.nodes {
@@ -113,7 +160,7 @@ pub async fn nodes_apart(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await
 }
 
-/// N10: down for less than a primary may be silent, again and again. Nothing may happen.
+/// N10: repeats outages that are shorter than the failure detection time. Nothing may happen.
 pub async fn flapping_short(stage: &mut Stage<'_>) -> Result<()> {
     flap(stage, SHORT, SHORT, 12).await?;
     stage.await_nothing(Duration::from_secs(2)).await?;
@@ -121,7 +168,8 @@ pub async fn flapping_short(stage: &mut Stage<'_>) -> Result<()> {
     super::sent::accuse(stage)
 }
 
-/// N10: down for longer. It is replaced once, and comes and goes on.
+/// N10: repeats outages that are longer than the failure detection time. The primary must be replaced exactly
+/// once, although its link keeps flapping.
 pub async fn flapping_long(stage: &mut Stage<'_>) -> Result<()> {
     let since = flap(stage, DOWN, UP, 5).await?;
     stage.await_recovery(&[1], since).await?;
@@ -130,12 +178,13 @@ pub async fn flapping_long(stage: &mut Stage<'_>) -> Result<()> {
     }
     let promotions = stage.group.recoveries().await?.iter().filter(|r| r.state == "succeeded").count();
     if promotions != 1 {
-        stage.record.violations.push(format!("{promotions} promotions on account of one flapping link"));
+        stage.record.violations.push(format!("one flapping link caused {promotions} promotions"));
     }
     stage.old_primary_returns(1, async |_| Ok(None)).await
 }
 
-/// The primary's link goes down and up; each time the filter has dropped something. Gives the beginning.
+/// Takes the primary's link down and up repeatedly, verifying each time that packets were dropped. Returns
+/// the start time.
 async fn flap(stage: &mut Stage<'_>, down: Duration, up: Duration, times: usize) -> Result<Instant> {
     let since = stage.mark_fault();
     for _ in 0..times {
@@ -149,7 +198,7 @@ async fn flap(stage: &mut Stage<'_>, down: Duration, up: Duration, times: usize)
     Ok(since)
 }
 
-/// The island is none any more.
+/// Heals the partition and, after a failover, checks how the old primary is handled.
 async fn returns(stage: &mut Stage<'_>, cuts: Vec<Cut>) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return firewall::heal(cuts);

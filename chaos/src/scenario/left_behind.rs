@@ -1,32 +1,36 @@
-//! Replicas that cannot follow the new primary when it takes over: they do as soon as they can.
+//! Replicas that cannot be repointed during a failover. They must replicate from the new primary as soon as
+//! they can.
 
 use super::Scenario;
 use crate::{flavor::Flavor, record::Outcome, rig_error::rig_failure, stage::Stage, wait};
 use anyhow::Result;
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "left-behind",
-        "A replica lags, is delayed or is down when the primary is replaced: it follows as soon as it can",
+        "A replica is blocked, delayed or down when the primary is replaced: it is repointed as soon \
+         as possible",
         |stage| Box::pin(follows_later(stage)),
     )
     .varying(&["a report locks its tables", "it is down", "it is delayed"]),
     Scenario::new(
         "broken-applier",
-        "A replica's applier stands with an error when the primary dies: another is promoted",
+        "A replica's applier has stopped with an error when the primary dies: another replica is \
+         promoted",
         |stage| Box::pin(another_leads(stage)),
     ),
     Scenario::new(
         "only-a-broken-applier",
-        "The same of the only replica: nobody is promoted before a person has put it right, and the plan says why",
+        "The only replica's applier has stopped with an error: no promotion until an operator fixes \
+         it, and the plan says why",
         |stage| Box::pin(nobody_leads(stage)),
     )
     .on(|shape| shape.replicas = 1),
     Scenario::new(
         "unapplied-relay-log",
-        "Replicas are rebooted with relay log not yet applied, and the primary is dead: nobody leads without it",
+        "The primary dies and the replicas reboot with unapplied relay log: no replica is promoted \
+         without applying it",
         |stage| Box::pin(rebooted(stage)),
     )
     .varying(&["replication waits for a person", "replication starts by itself"])
@@ -34,7 +38,7 @@ pub const ALL: &[Scenario] = &[
 ];
 
 const PATIENT: Duration = Duration::from_secs(60);
-/// Longer than a recovery waits for one replica among several.
+/// A period longer than a recovery waits for one of several replicas.
 const LATER: Duration = Duration::from_secs(10);
 
 async fn follows_later(stage: &mut Stage<'_>) -> Result<()> {
@@ -55,29 +59,28 @@ async fn follows_later(stage: &mut Stage<'_>) -> Result<()> {
         return Ok(());
     }
     if stage.primary == 3 {
-        stage.record.violations.push(format!("server 3 was promoted, though: {variant}"));
+        stage.record.violations.push(format!("server 3 was promoted despite its fault: {variant}"));
         return Ok(());
     }
-    // The length of the fault.
     tokio::time::sleep(LATER).await;
     drop(report);
     if variant == "it is down" {
         late.launch_read_only(stage.run_dir)?;
         late.wait_answer().await?;
     }
-    stage.say(format!("{late} can follow"));
+    stage.say(format!("{late} can replicate again"));
     if let Err(error) = stage.topology.wait_follows(&late, &stage.primary(), PATIENT).await {
-        stage.record.violations.push(format!("left behind for good: {error:#}"));
+        stage.record.violations.push(format!("the replica was never repointed: {error:#}"));
     }
     Ok(())
 }
 
-/// A row in the way: the source's next one with that key cannot be applied.
+/// Stops the applier of server 2 with a duplicate key error.
 async fn break_applier(stage: &Stage<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     replica.locally(&["INSERT INTO app.writes VALUES (-77, 0)"]).await?;
     stage.primary().admin(&["INSERT INTO app.writes VALUES (-77, 1)"]).await?;
-    wait::every(Duration::from_millis(50), "an applier that stands with an error", PATIENT, async || {
+    wait::every(Duration::from_millis(50), "the applier to stop with an error", PATIENT, async || {
         replica.replica_status().await.filter(|s| s.applier == "No" && !s.error.is_empty()).map(drop)
     })
     .await
@@ -92,7 +95,7 @@ async fn another_leads(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     stage.await_recovery(&[1, 2], since).await?;
     if stage.primary == 2 {
-        stage.record.violations.push("the replica whose applier stands was promoted".into());
+        stage.record.violations.push("the replica with the broken applier was promoted".into());
     }
     Ok(())
 }
@@ -104,32 +107,32 @@ async fn nobody_leads(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     stage.await_nothing(Duration::from_secs(6)).await?;
     let replica = stage.topology.server(2);
-    let (_, said) = stage.group.verb(&["plan", &replica.address()]).await?;
-    if !said.contains("appl") {
-        stage.record.violations.push(format!("the plan does not say why: {}", said.trim()));
+    let (_, output) = stage.group.verb(&["plan", &replica.address()]).await?;
+    if !output.contains("appl") {
+        stage.record.violations.push(format!("the plan does not say why: {}", output.trim()));
     }
-    // A person puts it right.
+    // An operator fixes the replica.
     replica.locally(&["DELETE FROM app.writes WHERE id=-77"]).await?;
     replica.admin(&[&stage.topology.flavor.start_replica("")]).await?;
     stage.await_recovery(&[1], since).await
 }
 
-/// The primary and the replicas go down together; the replicas hold what they had received and not applied.
+/// Kills the primary and the replicas together, while the replicas have unapplied relay log.
 async fn rebooted(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let replicas = stage.topology.others(1);
-    let by_person = stage.record.variant.ends_with("person");
+    let manual_start = stage.record.variant.ends_with("person");
     for replica in &replicas {
         replica.admin(&[stage.topology.flavor.stop_applier()]).await?;
     }
     primary.admin(&["INSERT INTO app.writes VALUES (-9, 0)"]).await?;
     let seen = stage.client().count();
-    wait::until("writes that are received only", PATIENT, async || {
+    wait::until("writes that the replicas receive but do not apply", PATIENT, async || {
         (stage.client().count() > seen + 100).then_some(())
     })
     .await?;
     stage.client().rest(true);
-    // The last ones are on their way.
+    // Let the last writes reach the replicas.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let since = stage.mark_fault();
     primary.kill().await?;
@@ -139,12 +142,12 @@ async fn rebooted(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     stage.client().rest(false);
     for replica in &replicas {
-        let waits: &[&str] = match (by_person, stage.topology.flavor) {
+        let options: &[&str] = match (manual_start, stage.topology.flavor) {
             (false, _) => &[],
             (true, Flavor::Mysql) => &["--skip-replica-start"],
             (true, Flavor::Mariadb) => &["--skip-slave-start"],
         };
-        replica.add_options(waits);
+        replica.add_options(options);
         replica.launch_read_only(stage.run_dir)?;
         replica.wait_answer().await?;
     }
@@ -159,15 +162,15 @@ async fn rebooted(stage: &mut Stage<'_>) -> Result<()> {
     }
     stage.await_recovery(&[1], since).await?;
     let mut root = stage.primary().root(PATIENT);
-    let there = root.value("SELECT COUNT(*) FROM app.writes WHERE id=-9").await?;
-    if there.as_deref() != Some("1") {
-        stage.record.violations.push("promoted without the relay log that it had received".into());
+    let row_count = root.value("SELECT COUNT(*) FROM app.writes WHERE id=-9").await?;
+    if row_count.as_deref() != Some("1") {
+        stage.record.violations.push("a replica was promoted without applying its relay log".into());
     }
     Ok(())
 }
 
 impl Flavor {
-    /// The applier runs a quarter of a minute behind.
+    /// Returns the statements that delay the applier by 15 s.
     fn delay(self) -> [&'static str; 3] {
         match self {
             Flavor::Mysql => [

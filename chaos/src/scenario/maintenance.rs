@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The scenarios of this file.
 pub const ALL: &[Scenario] = &[Scenario::new(
     "random-maintenance",
     "Servers of a semi-sync cluster are restarted, drained, returned, moved, attached and killed at random under load: no \
@@ -127,7 +126,7 @@ async fn watch_for_hangs(
     }
 }
 
-/// A careless operator, who tries anything on any server and accepts every refusal.
+/// A careless operator that tries any action on any server and accepts every refusal.
 struct Operator<'a, 's> {
     stage: &'a Stage<'s>,
     cluster: &'a str,
@@ -289,12 +288,12 @@ impl<'a, 's> Operator<'a, 's> {
     }
 
     /// Runs a command and returns whether it succeeded. A command that hangs is an error.
-    async fn run(&mut self, words: &[&str]) -> Result<bool> {
+    async fn run(&mut self, args: &[&str]) -> Result<bool> {
         let began = wall::now();
-        let (code, output) = self.stage.group.verb(words).await?;
+        let (code, output) = self.stage.group.verb(args).await?;
         let refusal = if code == 0 { "" } else { output.lines().next().unwrap_or_default() };
-        self.log.push((began, format!("quorate {}: exit code {code} {refusal}", words.join(" "))));
-        anyhow::ensure!(![124, 137].contains(&code), "`quorate {}` did not end", words.join(" "));
+        self.log.push((began, format!("quorate {}: exit code {code} {refusal}", args.join(" "))));
+        anyhow::ensure!(![124, 137].contains(&code), "`quorate {}` hung", args.join(" "));
         Ok(code == 0)
     }
 

@@ -1,5 +1,5 @@
-//! The group changes while it works: nodes restarted in turn, members that come and go in the midst of a recovery, an old
-//! primary that comes back in the midst of one.
+//! Changes while the group is working: a rolling restart of the nodes, membership changes during a recovery,
+//! and an old primary that returns during a recovery.
 
 use super::{Scenario, rest::come_to_rest, steps::SIDES};
 use crate::{pause, record::Outcome, stage::Stage};
@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::time::Duration;
 
-/// Where the recovery is held, and what happens meanwhile: each of them at each point.
+/// The variants: every combination of a pause point and the membership change that is made there.
 const CHANGES: [&str; 8] = [
     "revoke:after a voter joins",
     "revoke:after a voter is removed",
@@ -19,11 +19,10 @@ const CHANGES: [&str; 8] = [
     "publish:before a voter is removed",
 ];
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "returns-mid-recovery",
-        "It is restarted in the midst of its replacement, before or after a step drawn from the seed",
+        "The old primary restarts during its failover, before or after a step that the seed chooses",
         |stage| Box::pin(returns_mid_recovery(stage)),
     )
     .ends(&[Outcome::Recovered, Outcome::Cancelled])
@@ -37,14 +36,14 @@ pub const ALL: &[Scenario] = &[
     ),
     Scenario::new(
         "membership-mid-recovery",
-        "M12: a voter joins or leaves the group in the midst of a recovery",
+        "M12: a voter joins or leaves the group during a recovery",
         |stage| Box::pin(membership_mid_recovery(stage)),
     )
     .varying(&CHANGES)
     .with_pause_points(),
 ];
 
-/// M11: every node is ended and started again in turn, as an upgrade does it; then the primary dies.
+/// M11: restarts the nodes one by one, as an upgrade does, and then kills the primary.
 pub async fn rolling_restart(stage: &mut Stage<'_>) -> Result<()> {
     let settings = super::of_nodes::settings(stage).await?;
     stage.mark_fault();
@@ -52,7 +51,7 @@ pub async fn rolling_restart(stage: &mut Stage<'_>) -> Result<()> {
         node.signal(Signal::TERM)?;
         node.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
         node.launch(stage.run_dir)?;
-        stage.group.wait_ready().await.with_context(|| format!("with node {} back", node.id))?;
+        stage.group.wait_ready().await.with_context(|| format!("after restarting node {}", node.id))?;
     }
     stage.await_nothing(Duration::from_secs(1)).await?;
     super::undisturbed::write_on(stage).await?;
@@ -63,16 +62,16 @@ pub async fn rolling_restart(stage: &mut Stage<'_>) -> Result<()> {
     super::of_primaries::kill(stage).await
 }
 
-/// M12: the group's membership changes while its leader holds in the midst of a recovery.
+/// M12: changes the group's membership while the leader is held at a pause point of a recovery.
 pub async fn membership_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
     let since = stage.mark_fault();
     stage.primary().kill().await?;
-    let (point, what) = stage.record.variant.split_once(' ').context("no point")?;
-    let (point, what) = (point.to_owned(), what.to_owned());
+    let (point, change) = stage.record.variant.split_once(' ').context("the variant names no pause point")?;
+    let (point, change) = (point.to_owned(), change.to_owned());
     let leader = pause::held(stage, &point).await?;
     stage.fault_is_in_place();
     let count = stage.group.nodes.len() as u64;
-    match what.as_str() {
+    match change.as_str() {
         "a voter is removed" => {
             let gone = leader.id % count + 1;
             stage.group.json(&["nodes", "remove", &gone.to_string()]).await?;
@@ -81,7 +80,7 @@ pub async fn membership_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
         }
         _ => {
             let node = stage.group.join(stage.run_dir, stage.net).await?;
-            stage.say(format!("node {} votes", node.id));
+            stage.say(format!("node {} has joined as a voter", node.id));
         }
     }
     pause::go_on(stage)?;
@@ -89,8 +88,8 @@ pub async fn membership_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.wait_ready().await
 }
 
-/// D11: the old primary is started again, writable, at a moment of the recovery that replaces it. Either it is replaced
-/// and dealt with, or nothing was promoted and it leads on.
+/// D11: restarts the old primary, writable, during its failover. Either it is replaced and fenced, or no
+/// replica is promoted and it remains the primary.
 pub async fn returns_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
     let old = stage.primary();
     stage.mark_fault();
@@ -100,7 +99,8 @@ pub async fn returns_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     old.launch(stage.run_dir)?;
     old.wait_answer().await?;
-    stage.record.reason = format!("it was back while node {} held at {}", leader.id, stage.record.variant);
+    stage.record.reason =
+        format!("the old primary returned while node {} was held at {}", leader.id, stage.record.variant);
     pause::go_on(stage)?;
     come_to_rest(stage).await?;
     if stage.primary == 1 {
