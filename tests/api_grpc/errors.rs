@@ -1,4 +1,4 @@
-//! Errors: a canonical code, a stable reason, the numbers, and a sentence that says what to do.
+//! Tests that errors have a canonical code, a stable reason, metadata, and a message that says what to do.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn a_name_that_nobody_knows_is_answered_with_near_ones() {
+async fn an_unknown_name_gets_suggestions() {
     let fake = Fake::leading(Log::with_orders());
     let mut topology = TopologyClient::new(connect(fake.serve().await).await);
     let request = pb::GetClusterRequest { cluster: "ordesr".into(), ..Default::default() };
@@ -64,7 +64,7 @@ async fn wrong_input_names_its_field() {
                 .await
                 .map(|_| ()),
             "comment",
-            "say what was found",
+            "describe what you found",
         ),
         (
             recovery
@@ -72,7 +72,7 @@ async fn wrong_input_names_its_field() {
                 .await
                 .map(|_| ()),
             "scope",
-            "name a recovery",
+            "give a recovery",
         ),
         (
             recovery
@@ -92,7 +92,7 @@ async fn wrong_input_names_its_field() {
                 .await
                 .map(|_| ()),
             "to",
-            "db1:3306 is the primary already",
+            "db1:3306 is already the primary",
         ),
         (
             recovery
@@ -112,7 +112,7 @@ async fn wrong_input_names_its_field() {
                 .await
                 .map(|_| ()),
             "rule",
-            "none of must, prefer",
+            "not one of must, prefer",
         ),
         (
             operations
@@ -124,7 +124,7 @@ async fn wrong_input_names_its_field() {
                 .await
                 .map(|_| ()),
             "why",
-            "say why",
+            "give a reason",
         ),
         (
             operations
@@ -162,7 +162,7 @@ async fn wrong_input_names_its_field() {
         (
             nodes.init(pb::InitRequest { nodes: vec![], ..Default::default() }).await.map(|_| ()),
             "nodes",
-            "name 1 to 7",
+            "must list 1 to 7",
         ),
         (
             nodes
@@ -170,7 +170,7 @@ async fn wrong_input_names_its_field() {
                 .await
                 .map(|_| ()),
             "nodes",
-            "node 1 is named twice",
+            "node 1 is listed twice",
         ),
         (
             nodes.init(pb::InitRequest { nodes: vec![node(1, "a")], ..Default::default() }).await.map(|_| ()),
@@ -179,17 +179,17 @@ async fn wrong_input_names_its_field() {
         ),
         (nodes.remove(pb::RemoveNodeRequest::default()).await.map(|_| ()), "id", "numbered from 1"),
     ];
-    for (answer, field, says) in cases {
-        let error = answer.expect_err(says);
+    for (response, field, expected) in cases {
+        let error = response.expect_err(expected);
         assert_eq!(error.code(), Code::InvalidArgument, "{error}");
         assert_eq!(number(&error, "field"), field, "{error}");
-        assert!(error.message().contains(says), "{}\nlacks\n{says}", error.message());
+        assert!(error.message().contains(expected), "{}\nlacks\n{expected}", error.message());
     }
-    assert!(fake.submitted.lock().unwrap().is_empty(), "wrong input is not proposed");
+    assert!(fake.submitted.lock().unwrap().is_empty(), "invalid input must not be proposed");
 }
 
 #[tokio::test]
-async fn a_refusal_has_its_reason_numbers_and_time_to_try_again() {
+async fn a_refusal_has_its_reason_and_metadata() {
     let fake = Fake::leading(Log::with_orders());
     let mut recovery = RecoveryClient::new(connect(fake.serve().await).await);
     let request = pb::FailoverRequest { cluster: "orders".into(), ..Default::default() };
@@ -220,7 +220,7 @@ async fn failures_of_servers_and_of_the_group_are_told_apart() {
     let fake = Fake::leading(Log::with_orders());
     let channel = connect(fake.serve().await).await;
     let mut topology = TopologyClient::new(channel.clone());
-    for (trouble, is) in [
+    for (trouble, expected) in [
         (ServerTrouble::Unreachable, "SERVER_UNREACHABLE"),
         (ServerTrouble::LoginFailed, "LOGIN_FAILED"),
         (ServerTrouble::NotAServer, "NOT_A_SERVER"),
@@ -234,7 +234,7 @@ async fn failures_of_servers_and_of_the_group_are_told_apart() {
         });
         let request = pb::DiscoverRequest { address: "db9".into(), ..Default::default() };
         let error = topology.discover(request).await.unwrap_err();
-        assert_eq!((reason(&error).as_str(), error.message()), (is, "db9:3306: because"));
+        assert_eq!((reason(&error).as_str(), error.message()), (expected, "db9:3306: because"));
         assert_eq!(number(&error, "server"), "db9:3306");
     }
     let mut nodes = NodesClient::new(channel);
@@ -253,9 +253,9 @@ async fn without_a_leader_a_call_is_refused_in_time_and_a_stale_read_is_answered
     fake.leader.send_replace(None);
     let channel = connect(fake.serve().await).await;
     let mut topology = TopologyClient::new(channel.clone());
-    let asked = Instant::now();
+    let started = Instant::now();
     let error = topology.list_clusters(pb::ListClustersRequest::default()).await.unwrap_err();
-    assert!(asked.elapsed() < Duration::from_secs(30));
+    assert!(started.elapsed() < Duration::from_secs(30));
     assert_eq!((error.code(), reason(&error).as_str()), (Code::Unavailable, "NO_LEADER"));
     let list = topology
         .list_clusters(pb::ListClustersRequest { stale: true, whole: false })
@@ -268,7 +268,7 @@ async fn without_a_leader_a_call_is_refused_in_time_and_a_stale_read_is_answered
 }
 
 #[tokio::test]
-async fn no_quorum_and_an_unknown_fate_are_said_as_such() {
+async fn no_quorum_and_an_unknown_outcome_have_their_own_reasons() {
     let fake = Fake::leading(Log::with_orders());
     let mut operations = OperationsClient::new(connect(fake.serve().await).await);
     let request = pb::SetRecoveriesRequest { enabled: true, ..Default::default() };

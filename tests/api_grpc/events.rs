@@ -1,4 +1,4 @@
-//! The stream of events: in order, whole, resumable, bounded.
+//! Tests that the event stream is ordered, complete, resumable and bounded.
 
 use std::time::Duration;
 
@@ -16,14 +16,18 @@ use crate::{
     world::Log,
 };
 
-/// A generous bound for what should come at once.
+/// A generous timeout for responses that should be immediate.
 const SOON: Duration = Duration::from_secs(30);
 
 async fn next(stream: &mut Streaming<pb::EventBatch>) -> pb::EventBatch {
-    timeout(SOON, stream.message()).await.expect("a batch in time").unwrap().expect("no end")
+    timeout(SOON, stream.message())
+        .await
+        .expect("a batch in time")
+        .unwrap()
+        .expect("the stream is still open")
 }
 
-/// The next batch that is no bookmark.
+/// Returns the next batch that has events.
 async fn next_events(stream: &mut Streaming<pb::EventBatch>) -> pb::EventBatch {
     loop {
         let batch = next(stream).await;
@@ -42,7 +46,7 @@ fn keys(events: &[pb::Event]) -> Vec<(u64, u32)> {
 }
 
 #[tokio::test]
-async fn a_watcher_gets_what_is_kept_then_what_is_new() {
+async fn a_watcher_gets_stored_events_and_then_new_ones() {
     let fake = Fake::leading(Log::after_failover());
     let mut events = EventsClient::new(connect(fake.serve().await).await);
     let mut stream = events.watch_events(pb::WatchEventsRequest::default()).await.unwrap().into_inner();
@@ -67,9 +71,9 @@ async fn a_watcher_gets_what_is_kept_then_what_is_new() {
     assert_eq!((new.events[0].index, new.events[0].text.as_str()), (index, "hello"));
 }
 
-/// Broken at every possible place and resumed: together the same events, each once.
+/// Interrupts and resumes the stream at every possible position. Each event must arrive exactly once.
 #[tokio::test]
-async fn a_watcher_that_comes_back_misses_nothing_and_sees_nothing_twice() {
+async fn a_resumed_stream_has_no_gaps_or_duplicates() {
     let fake = Fake::leading(Log::after_failover());
     let channel = connect(fake.serve().await).await;
     let mut events = EventsClient::new(channel);
@@ -79,7 +83,7 @@ async fn a_watcher_that_comes_back_misses_nothing_and_sees_nothing_twice() {
     while seen.len() < all.events.len() {
         let request = pb::ListEventsRequest { from_index: from, limit: 1, ..Default::default() };
         let batch = events.list_events(request).await.unwrap().into_inner();
-        assert!(batch.next_index > from, "it goes on");
+        assert!(batch.next_index > from, "the cursor must advance");
         seen.extend(keys(&batch.events));
         from = batch.next_index;
         let request = pb::WatchEventsRequest { from_index: from, ..Default::default() };
@@ -92,12 +96,12 @@ async fn a_watcher_that_comes_back_misses_nothing_and_sees_nothing_twice() {
 }
 
 #[tokio::test]
-async fn only_new_events_begin_after_now() {
+async fn only_new_skips_stored_events() {
     let fake = Fake::leading(Log::after_failover());
     let mut events = EventsClient::new(connect(fake.serve().await).await);
     let request = pb::WatchEventsRequest { only_new: true, ..Default::default() };
     let mut stream = events.watch_events(request).await.unwrap().into_inner();
-    assert!(next(&mut stream).await.events.is_empty(), "a bookmark says where it stands");
+    assert!(next(&mut stream).await.events.is_empty(), "the first batch only reports the position");
     fake.apply(note("new"));
     assert_eq!(next_events(&mut stream).await.events[0].text, "new");
     let wrong = pb::WatchEventsRequest { only_new: true, from_index: 5, ..Default::default() };
@@ -105,7 +109,7 @@ async fn only_new_events_begin_after_now() {
 }
 
 #[tokio::test]
-async fn filters_leave_the_cursor_right() {
+async fn filters_do_not_affect_the_cursor() {
     let fake = Fake::leading(Log::after_failover());
     let mut events = EventsClient::new(connect(fake.serve().await).await);
     let filter = |cluster: &str, kinds: &[&str]| {
@@ -127,7 +131,7 @@ async fn filters_leave_the_cursor_right() {
 }
 
 #[tokio::test]
-async fn a_cursor_older_than_what_is_kept_is_said() {
+async fn a_cursor_before_the_oldest_stored_event_is_an_error() {
     let mut log = Log::with_orders();
     log.state.policy.audit_keep = 100;
     for n in 0..200 {
@@ -144,11 +148,11 @@ async fn a_cursor_older_than_what_is_kept_is_said() {
     let kept = events.list_events(request).await.unwrap().into_inner().events;
     assert_eq!((kept.len(), kept[0].index), (100, oldest));
     let all = events.list_events(pb::ListEventsRequest::default()).await.unwrap().into_inner();
-    assert_eq!(all.events.len(), 100, "0 asks for whatever is kept");
+    assert_eq!(all.events.len(), 100, "index 0 returns all stored events");
 }
 
 #[tokio::test]
-async fn a_watcher_that_goes_away_is_forgotten() {
+async fn a_closed_stream_releases_its_permit() {
     let fake = Fake::leading(Log::with_orders());
     let address = fake.serve_limited(Limits { connections: 8, streams: 8 }).await;
     let mut events = EventsClient::new(connect(address).await);
@@ -158,7 +162,7 @@ async fn a_watcher_that_goes_away_is_forgotten() {
     }
     next(&mut open[0]).await;
     drop(open);
-    // Each of eight new ones finds the place of an old one.
+    // Eight new streams must fit once the old ones are closed.
     let mut again = Vec::new();
     let forgotten = async {
         while again.len() < 8 {
@@ -168,5 +172,5 @@ async fn a_watcher_that_goes_away_is_forgotten() {
             }
         }
     };
-    timeout(SOON, forgotten).await.expect("they are forgotten");
+    timeout(SOON, forgotten).await.expect("the closed streams release their permits");
 }

@@ -1,4 +1,4 @@
-//! A node without raft and without servers: a state behind a lock, failures on demand.
+//! A fake backend without Raft or database servers. It holds the state behind a lock, and fails on demand.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -35,7 +35,7 @@ use tonic::{
 
 use super::world::{Log, cluster_id, dead, live, member, plan_view, problem, start, verdict};
 
-/// What was submitted: name of the change, who, request id.
+/// A submitted change: its name, its author and its request id.
 pub type Submission = (String, String, Option<String>);
 
 pub struct Fake {
@@ -45,17 +45,17 @@ pub struct Fake {
     pub leader: watch::Sender<Option<u64>>,
     pub way: Mutex<Option<LeaderChannel>>,
     pub submitted: Mutex<Vec<Submission>>,
-    /// Taken one by one by whatever can fail.
+    /// The failures that the next fallible calls return, in order.
     pub failures: Mutex<VecDeque<Failure>>,
     pub plan: Mutex<Result<PlanView, Failure>>,
     pub discovered: Mutex<Result<(), Failure>>,
     pub calls: Mutex<u32>,
-    /// Age of node 2's verdict.
+    /// The age of node 2's verdict.
     pub second_verdict_ms: Mutex<u64>,
 }
 
 impl Fake {
-    /// Node 1, which leads.
+    /// Returns node 1 as the leader.
     pub fn leading(log: Log) -> Arc<Self> {
         Self::new(1, Some(1), Arc::new(Mutex::new(log)))
     }
@@ -81,7 +81,7 @@ impl Fake {
         self.log.lock().unwrap()
     }
 
-    /// Applies a change as the group's own.
+    /// Applies a change as if Quorate had made it automatically.
     pub fn apply(&self, change: Change) -> u64 {
         let mut log = self.log();
         let id = log.apply(change);
@@ -103,12 +103,12 @@ impl Fake {
         self.leader.send_replace(Some(leader));
     }
 
-    /// Serves its node port, whose gate lets everybody in; gives the address.
+    /// Serves the node port with a gate that admits every caller, and returns its address.
     pub async fn serve_nodes(self: &Arc<Self>) -> SocketAddr {
         self.serve_gated(Ok).await
     }
 
-    /// The same, whose gate says that the caller was removed.
+    /// Serves the node port with a gate that rejects every caller as a removed node.
     pub async fn serve_nodes_to_nobody(self: &Arc<Self>) -> SocketAddr {
         let removed = |_| Err(Status::failed_precondition("node 2 was removed from the group"));
         self.serve_gated(removed).await
@@ -127,7 +127,7 @@ impl Fake {
         address
     }
 
-    /// Serves its client port; gives the address.
+    /// Serves the client port and returns its address.
     pub async fn serve(self: &Arc<Self>) -> SocketAddr {
         self.serve_with(None).await
     }
@@ -136,7 +136,7 @@ impl Fake {
         self.serve_as(tls, Limits::default()).await
     }
 
-    /// The same, for so many clients.
+    /// Serves the client port with the given limits.
     pub async fn serve_limited(self: &Arc<Self>, limits: Limits) -> SocketAddr {
         self.serve_as(None, limits).await
     }
@@ -171,8 +171,8 @@ impl Backend for Fake {
         self.id
     }
 
-    fn look(&self, see: &mut dyn FnMut(&State)) {
-        see(&self.log().state);
+    fn look(&self, read: &mut dyn FnMut(&State)) {
+        read(&self.log().state);
     }
 
     fn applied(&self) -> watch::Receiver<u64> {
@@ -231,18 +231,18 @@ impl Backend for Fake {
         ]
     }
 
-    async fn discover(&self, wish: DiscoverWish) -> Result<Discovered, Failure> {
+    async fn discover(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
         self.may_fail()?;
         self.discovered.lock().unwrap().clone()?;
         let members = vec![member(1, None), member(2, Some(1))];
         let mut index = 0;
-        if !wish.dry_run {
+        if !request.dry_run {
             let change = super::world::adopt();
-            index = self.submit(change, &wish.by, wish.request_id.as_deref()).await?.0;
+            index = self.submit(change, &request.by, request.request_id.as_deref()).await?.0;
         }
         Ok(Discovered {
             cluster: cluster_id(),
-            alias: wish.alias,
+            alias: request.alias,
             adopted: true,
             primary: members.first().map(|m| m.server.clone()),
             members,
@@ -255,9 +255,9 @@ impl Backend for Fake {
         self.plan.lock().unwrap().clone()
     }
 
-    async fn start(&self, wish: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
-        let mut wanted = start(wish.kind);
-        let cluster = self.log().state.clusters.get(&wish.cluster).cloned();
+    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
+        let mut wanted = start(request.kind);
+        let cluster = self.log().state.clusters.get(&request.cluster).cloned();
         wanted.generation = cluster.map_or(1, |c| c.generation);
         let change = Change::StartRecovery(Box::new(wanted));
         match self.submit(change, by, request_id).await?.1 {
@@ -332,7 +332,7 @@ fn node(id: u64, address: &str, role: NodeRole) -> NodeView {
     }
 }
 
-/// A refusal that a plan or a start may meet.
+/// Returns the refusal for a cluster that is in its cooldown.
 pub fn blocked() -> Failure {
     Failure::Refused(Refusal::ClusterBlocked { recovery: 14, left_s: 1_790 })
 }

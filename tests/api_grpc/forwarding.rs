@@ -1,4 +1,4 @@
-//! Any node answers: it passes the call on to the leader, once.
+//! Tests that a follower forwards calls to the leader, and that a call is forwarded at most once.
 
 use std::{
     sync::{
@@ -22,7 +22,7 @@ use crate::{
     world::Log,
 };
 
-/// A leader (node 1) and a follower (node 2) over one log.
+/// Returns a leader (node 1) and a follower (node 2) that share one log, and the follower's client address.
 async fn pair() -> (Arc<Fake>, Arc<Fake>, std::net::SocketAddr) {
     let leader = Fake::leading(Log::with_orders());
     let follower = Fake::new(2, None, leader.log.clone());
@@ -36,14 +36,17 @@ fn enable() -> pb::SetRecoveriesRequest {
 }
 
 #[tokio::test]
-async fn a_follower_passes_a_change_on_with_its_id_and_its_author() {
+async fn a_follower_forwards_a_change_with_its_id_and_author() {
     let (leader, follower, address) = pair().await;
     let mut operations = OperationsClient::new(connect(address).await);
     operations.set_recoveries(enable()).await.unwrap();
     assert!(follower.submitted.lock().unwrap().is_empty());
     let (name, by, request_id) = leader.submitted.lock().unwrap()[0].clone();
     assert_eq!(name, "set_recoveries");
-    assert!(by.starts_with("client at 127.0.0.1:"), "the client, not the follower: {by}");
+    assert!(
+        by.starts_with("the author must be the client, not the follower: {by}"),
+        "the client, not the follower: {by}"
+    );
     assert!(request_id.is_some());
 }
 
@@ -55,16 +58,19 @@ async fn errors_of_the_leader_arrive_unchanged() {
     assert_eq!(reason(&topology.get_cluster(request).await.unwrap_err()), "NOT_FOUND");
 }
 
-/// The node was removed and does not know it: the leader's gate turns it away, in words that no client knows.
+/// The node does not know that it was removed. The leader rejects it with an error that has no reason.
 #[tokio::test]
-async fn a_node_that_is_let_in_no_more_says_so_with_a_reason() {
+async fn a_removed_node_reports_that_it_is_not_a_member() {
     let leader = Fake::leading(Log::with_orders());
     let follower = Fake::new(2, None, leader.log.clone());
     follower.leads_via(1, leader.serve_nodes_to_nobody().await);
     let mut topology = TopologyClient::new(connect(follower.serve().await).await);
     let error = topology.list_clusters(pb::ListClustersRequest::default()).await.unwrap_err();
     assert_eq!(reason(&error), "NOT_A_MEMBER", "{error}");
-    assert!(error.message().contains("node 2 was removed from the group; ask another node"), "{error}");
+    assert!(
+        error.message().contains("node 2 was removed from the group; connect to another node"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -73,15 +79,15 @@ async fn only_the_leader_knows_how_old_a_verdict_is_and_a_follower_asks_it() {
     let mut recovery = RecoveryClient::new(connect(address).await);
     let mut explain = async |stale| {
         let request = pb::ExplainRequest { cluster: "orders".into(), stale };
-        let answer = recovery.explain(request).await.unwrap().into_inner();
-        answer.witnesses.into_iter().map(|w| (w.age_ms, w.not_counted)).collect::<Vec<_>>()
+        let response = recovery.explain(request).await.unwrap().into_inner();
+        response.witnesses.into_iter().map(|w| (w.age_ms, w.not_counted)).collect::<Vec<_>>()
     };
     assert_eq!(explain(false).await[0], (Some(40), String::new()));
-    assert_eq!(explain(true).await[0], (None, "only the leader knows how old it is".into()));
+    assert_eq!(explain(true).await[0], (None, "only the leader knows the verdict's age".into()));
 }
 
 #[tokio::test]
-async fn a_stale_read_is_answered_where_it_is_asked() {
+async fn a_stale_read_is_served_locally() {
     let (leader, follower, address) = pair().await;
     leader.leader.send_replace(None);
     follower.leader.send_replace(None);
@@ -92,9 +98,9 @@ async fn a_stale_read_is_answered_where_it_is_asked() {
 }
 
 #[tokio::test]
-async fn a_call_that_was_passed_on_is_not_passed_on_again() {
+async fn a_forwarded_call_is_not_forwarded_again() {
     let (leader, follower, address) = pair().await;
-    // Each believes in the other.
+    // Each node takes the other for the leader.
     let nodes = follower.serve_nodes().await;
     leader.leads_via(2, nodes);
     let mut operations = OperationsClient::new(connect(address).await);
@@ -107,7 +113,7 @@ async fn a_call_that_was_passed_on_is_not_passed_on_again() {
 }
 
 #[tokio::test]
-async fn an_election_is_waited_for() {
+async fn a_call_waits_for_an_election() {
     let (leader, follower, address) = pair().await;
     follower.leader.send_replace(None);
     let way = follower.way.lock().unwrap().take();
@@ -122,9 +128,9 @@ async fn an_election_is_waited_for() {
     assert_eq!(leader.submitted.lock().unwrap().len(), 1);
 }
 
-/// The leader steps down between its barrier and its proposal: nothing was proposed, so it is tried again.
+/// The leader steps down between its barrier and its proposal. Nothing was proposed, so the call is retried.
 #[tokio::test]
-async fn a_leader_that_lost_its_office_is_asked_again() {
+async fn a_call_is_retried_if_the_leader_steps_down() {
     let (leader, _follower, address) = pair().await;
     leader.fail_next(Failure::NotLeader { leader: None });
     let mut operations = OperationsClient::new(connect(address).await);
@@ -132,9 +138,10 @@ async fn a_leader_that_lost_its_office_is_asked_again() {
     assert_eq!(*leader.calls.lock().unwrap(), 2);
 }
 
-/// The leader is frozen: it takes the call and never answers. Once there is another, that one is asked.
+/// The frozen leader accepts the connection and never responds. The call goes to the next leader once there
+/// is one.
 #[tokio::test]
-async fn a_leader_that_fell_silent_is_left_for_the_next() {
+async fn a_call_to_a_frozen_leader_moves_to_the_next_leader() {
     let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let next = Fake::new(3, Some(3), Fake::leading(Log::with_orders()).log.clone());
     let next_at = next.serve().await;
@@ -150,10 +157,10 @@ async fn a_leader_that_fell_silent_is_left_for_the_next() {
     assert_eq!(next.submitted.lock().unwrap().len(), 1);
 }
 
-/// What is not deduplicated is not repeated over a broken connection.
+/// A write without a request id is not retried after a broken connection.
 #[tokio::test]
 async fn a_change_of_the_group_is_not_delivered_twice() {
-    // It keeps its port to the end: one that is given back may be handed to any server of these tests.
+    // The listener keeps its port until the end, because another test could be given a released port.
     let dead = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let nowhere = dead.local_addr().unwrap();
     let accepts = Arc::new(AtomicU32::new(0));
@@ -169,8 +176,8 @@ async fn a_change_of_the_group_is_not_delivered_twice() {
     let error = nodes.remove(pb::RemoveNodeRequest { id: 3, by: String::new() }).await.unwrap_err();
     assert_eq!(reason(&error), "FATE_UNKNOWN", "{error}");
     let change = accepts.swap(0, Ordering::SeqCst);
-    assert!(change <= 2, "one try, {change} connections");
-    // What carries an id is tried until its time is over.
+    assert!(change <= 2, "one attempt opened {change} connections");
+    // A write with a request id is retried until the wait for a leader times out.
     let mut operations = OperationsClient::new(connect(follower.serve().await).await);
     let error = operations.set_recoveries(enable()).await.unwrap_err();
     assert_eq!(reason(&error), "NO_LEADER", "{error}");

@@ -1,5 +1,6 @@
-//! Clients that send whatever they like: every call of the API with arbitrary fields and with spoilt bytes, requests that
-//! are too long, too many, or never end. Each is answered by a canonical code and a reason; others are served.
+//! Tests misbehaving clients: every method with arbitrary fields and corrupted bytes, and requests that are
+//! too long, too many or never finished. Each must get a canonical code and a reason, while other clients are
+//! still served.
 
 use std::time::Duration;
 
@@ -23,20 +24,25 @@ use crate::{
     world::Log,
 };
 
-/// A generous bound for what should come at once.
+/// A generous timeout for responses that should be immediate.
 const SOON: Duration = Duration::from_secs(60);
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
-/// Canonical, and with a reason; what is not understood has none, and is said by the transport.
-fn named(path: &str, status: &Status, understood: bool) -> Result<(), proptest::test_runner::TestCaseError> {
+/// Checks that an error has a canonical code and a reason. Only errors from the transport, such as for a
+/// message that cannot be decoded, may lack a reason.
+fn named(
+    path: &str,
+    status: &Status,
+    is_well_formed: bool,
+) -> Result<(), proptest::test_runner::TestCaseError> {
     let waits = ["WaitRecovery", "WaitOperation"].iter().any(|call| path.ends_with(call))
         && matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded);
     let too_long = status.code() == Code::OutOfRange && status.message().contains("length too large");
     let by_transport =
-        too_long || !understood && status.code() == Code::Internal && status.message().contains("decode");
+        too_long || !is_well_formed && status.code() == Code::Internal && status.message().contains("decode");
     prop_assert!(
         waits
             || by_transport
@@ -56,17 +62,17 @@ fn every_call_with_arbitrary_fields_has_an_answer_or_a_reason() {
     let fake = Fake::leading(Log::after_failover());
     let channel = runtime.block_on(async { connect(fake.serve().await).await });
     proptest!(cases(600), |(which in any::<usize>(), draws in draws(), spoils in prop::option::of(spoils()))| {
-        let asked = &all[which % all.len()];
-        let mut body = request(&set, &asked.input, &mut draws.clone(), 0);
+        let method = &all[which % all.len()];
+        let mut body = request(&set, &method.input, &mut draws.clone(), 0);
         for spoil in spoils.iter().flatten() {
             spoil.apply(&mut body);
         }
-        let end = runtime.block_on(async { timeout(SOON, call(channel.clone(), &asked.path, body)).await });
-        if let Err(status) = end.expect("it is answered") {
-            named(&asked.path, &status, spoils.is_none())?;
+        let end = runtime.block_on(async { timeout(SOON, call(channel.clone(), &method.path, body)).await });
+        if let Err(status) = end.expect("the call returns") {
+            named(&method.path, &status, spoils.is_none())?;
         }
     });
-    // It serves on.
+    // The node still serves requests.
     let clusters = runtime.block_on(async {
         TopologyClient::new(channel).list_clusters(pb::ListClustersRequest::default()).await
     });
@@ -75,17 +81,18 @@ fn every_call_with_arbitrary_fields_has_an_answer_or_a_reason() {
 
 fn refused<T: std::fmt::Debug>(
     name: &str,
-    answer: Result<tonic::Response<T>, Status>,
+    response: Result<tonic::Response<T>, Status>,
     code: Code,
-    why: &str,
+    expected_reason: &str,
 ) {
-    let status = answer.expect_err(name);
-    assert_eq!((status.code(), reason(&status).as_str()), (code, why), "{name}: {status}");
+    let status = response.expect_err(name);
+    assert_eq!((status.code(), reason(&status).as_str()), (code, expected_reason), "{name}: {status}");
 }
 
-/// Each of these could not be said, took seconds, or was kept for ever.
+/// Without limits, each of these requests would produce an error too large to send, take seconds, or be
+/// stored forever.
 #[tokio::test]
-async fn what_is_too_long_is_refused_by_name() {
+async fn oversized_fields_are_refused_by_name() {
     let fake = Fake::leading(Log::after_failover());
     let channel = connect(fake.serve().await).await;
     let (mut topology, mut policy) =
@@ -145,7 +152,7 @@ async fn what_is_too_long_is_refused_by_name() {
     let status =
         events.watch_events(pb::WatchEventsRequest { filter, ..Default::default() }).await.unwrap_err();
     assert_eq!(number(&status, "field"), "filter.kinds");
-    // Longer than any request: the transport says so.
+    // The transport rejects a request that exceeds the maximum size.
     let status = topology
         .set_alias(pb::SetAliasRequest { alias: "a".repeat(2 << 20), ..Default::default() })
         .await
@@ -155,7 +162,7 @@ async fn what_is_too_long_is_refused_by_name() {
     topology.list_clusters(pb::ListClustersRequest::default()).await.unwrap();
 }
 
-/// A request that has begun and does not go on; where there is no place, another is begun.
+/// Starts a request and never finishes it. Retries while the node refuses it as overloaded.
 async fn dawdle(channel: Channel) -> Status {
     loop {
         let mut grpc = Grpc::new(channel.clone());
@@ -174,7 +181,7 @@ async fn requests_that_never_end_take_no_room_from_others() {
     let fake = Fake::leading(Log::with_orders());
     let address = fake.serve().await;
     let (slow, other) = (connect(address).await, connect(address).await);
-    let dawdling: Vec<_> = (0..64).map(|_| tokio::spawn(dawdle(slow.clone()))).collect();
+    let stalled: Vec<_> = (0..64).map(|_| tokio::spawn(dawdle(slow.clone()))).collect();
     let mut topology = TopologyClient::new(slow.clone());
     let full = async {
         loop {
@@ -184,7 +191,7 @@ async fn requests_that_never_end_take_no_room_from_others() {
             }
         }
     };
-    let status = timeout(SOON, full).await.expect("its connection is full");
+    let status = timeout(SOON, full).await.expect("the connection reaches its limit");
     assert_eq!(
         (status.code(), reason(&status).as_str()),
         (Code::ResourceExhausted, "OVERLOADED"),
@@ -194,8 +201,8 @@ async fn requests_that_never_end_take_no_room_from_others() {
         .list_clusters(pb::ListClustersRequest::default())
         .await
         .expect("others are served");
-    for end in dawdling {
-        let status = timeout(SOON, end).await.expect("it is ended").unwrap();
+    for end in stalled {
+        let status = timeout(SOON, end).await.expect("the request times out").unwrap();
         assert_eq!(reason(&status), "REQUEST_TOO_SLOW", "{status}");
     }
     topology.list_clusters(pb::ListClustersRequest::default()).await.expect("there is room again");
@@ -217,7 +224,7 @@ async fn streams_and_connections_have_a_most() {
     NodesClient::new(channel.clone())
         .status(pb::StatusRequest::default())
         .await
-        .expect("calls have room of their own");
+        .expect("short calls have their own limit");
     open.pop();
     let again = async {
         while events.watch_events(pb::WatchEventsRequest::default()).await.is_err() {
@@ -226,33 +233,34 @@ async fn streams_and_connections_have_a_most() {
     };
     timeout(SOON, again).await.expect("there is room again");
 
-    // Seven more connections find room, the ninth is closed, until one has gone.
-    let asks = async |channel: Channel| NodesClient::new(channel).status(pb::StatusRequest::default()).await;
-    let mut inside = Vec::new();
+    // Seven more connections are accepted. The ninth is rejected until another one closes.
+    let get_status =
+        async |channel: Channel| NodesClient::new(channel).status(pb::StatusRequest::default()).await;
+    let mut accepted = Vec::new();
     for _ in 0..7 {
         let channel = connect(address).await;
-        asks(channel.clone()).await.unwrap();
-        inside.push(channel);
+        get_status(channel.clone()).await.unwrap();
+        accepted.push(channel);
     }
-    let turned_away = async || match tonic::transport::Endpoint::from_shared(format!("http://{address}"))
+    let is_rejected = async || match tonic::transport::Endpoint::from_shared(format!("http://{address}"))
         .unwrap()
         .connect()
         .await
     {
-        Ok(channel) => asks(channel).await.is_err(),
+        Ok(channel) => get_status(channel).await.is_err(),
         Err(_) => true,
     };
-    assert!(turned_away().await);
-    drop(inside.pop());
+    assert!(is_rejected().await);
+    drop(accepted.pop());
     let room = async {
-        while turned_away().await {
+        while is_rejected().await {
             tokio::task::yield_now().await;
         }
     };
     timeout(SOON, room).await.expect("there is room again");
 }
 
-/// Nothing is kept for one who does not read: when it does, it learns that it is too late.
+/// Nothing is buffered for a client that does not read. When it reads again, it gets an error.
 #[tokio::test]
 async fn a_watcher_that_does_not_read_lags() {
     let mut log = Log::with_orders();
@@ -271,9 +279,13 @@ async fn a_watcher_that_does_not_read_lags() {
             text,
         };
         let index = fake.apply(note);
-        // The one that reads is never left behind, and each batch is read before the next is made.
+        // The client that reads never falls behind, because it reads each batch before the next event.
         while seen < index {
-            let batch = timeout(SOON, awake.message()).await.expect("in time").unwrap().expect("no end");
+            let batch = timeout(SOON, awake.message())
+                .await
+                .expect("in time")
+                .unwrap()
+                .expect("the stream is still open");
             seen = batch.next_index - 1;
         }
     }
@@ -281,11 +293,11 @@ async fn a_watcher_that_does_not_read_lags() {
         loop {
             match asleep.message().await {
                 Ok(Some(_)) => {}
-                Ok(None) => panic!("it ended without a word"),
+                Ok(None) => panic!("the stream ended without an error"),
                 Err(status) => return status,
             }
         }
     };
-    let status = timeout(SOON, late).await.expect("it is told");
+    let status = timeout(SOON, late).await.expect("the stream reports the error");
     assert_eq!((status.code(), reason(&status).as_str()), (Code::OutOfRange, "EVENTS_COMPACTED"));
 }

@@ -1,4 +1,4 @@
-//! Mutations: once, with who asked; validated without effect; waited for.
+//! Tests that mutations take effect once, record their author, support dry runs and can be waited for.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn the_same_request_id_takes_effect_once_and_gets_the_first_answer() {
+async fn a_repeated_request_id_takes_effect_once_and_gets_the_first_response() {
     let fake = Fake::leading(Log::with_orders());
     let mut topology = TopologyClient::new(connect(fake.serve().await).await);
     let request = pb::ForgetServerRequest {
@@ -29,7 +29,7 @@ async fn the_same_request_id_takes_effect_once_and_gets_the_first_answer() {
     };
     let first = topology.forget_server(request.clone()).await.unwrap().into_inner();
     assert_eq!(first.effects, ["forgot db3:3306"]);
-    // The name is gone by now: the answer comes from the request id, not from looking again.
+    // The server no longer exists, so the response can only come from the stored outcome.
     let again = topology.forget_server(request).await.unwrap().into_inner();
     assert_eq!(again, first);
     let submitted = fake.submitted.lock().unwrap().clone();
@@ -50,7 +50,7 @@ async fn a_refused_request_id_stays_refused() {
 }
 
 #[tokio::test]
-async fn who_asks_is_the_clients_address_when_it_does_not_say() {
+async fn the_author_defaults_to_the_clients_address() {
     let fake = Fake::leading(Log::with_orders());
     let mut operations = OperationsClient::new(connect(fake.serve().await).await);
     operations
@@ -59,7 +59,7 @@ async fn who_asks_is_the_clients_address_when_it_does_not_say() {
         .unwrap();
     let (_, by, request_id) = fake.submitted.lock().unwrap()[0].clone();
     assert!(by.starts_with("client at 127.0.0.1:"), "{by}");
-    assert_eq!(request_id.unwrap().len(), 36, "a request id was made");
+    assert_eq!(request_id.unwrap().len(), 36, "a request id was generated");
 }
 
 #[tokio::test]
@@ -87,16 +87,16 @@ async fn validating_tells_the_effects_and_changes_nothing() {
     assert_eq!((found.log_index, found.members.len()), (0, 2));
     let request =
         pb::SwitchoverRequest { cluster: "orders".into(), validate_only: true, ..Default::default() };
-    let answer = RecoveryClient::new(channel).switchover(request).await.unwrap().into_inner();
-    assert!(answer.recovery.is_none());
-    assert_eq!(answer.plan.unwrap().new_primary, "db2:3306");
+    let response = RecoveryClient::new(channel).switchover(request).await.unwrap().into_inner();
+    assert!(response.recovery.is_none());
+    assert_eq!(response.plan.unwrap().new_primary, "db2:3306");
     assert_eq!(fake.log().state.hash(), before);
     assert!(fake.submitted.lock().unwrap().is_empty());
 }
 
-/// What the real thing would be refused for stands in the dry run, too.
+/// A dry run lists the refusals that the real request would get.
 #[tokio::test]
-async fn validating_a_forced_failover_says_that_no_majority_saw_a_failure() {
+async fn a_dry_run_of_a_forced_failover_reports_the_missing_majority() {
     let fake = Fake::leading(Log::with_orders());
     let mut recovery = RecoveryClient::new(connect(fake.serve().await).await);
     let mut blocked_by = async |waive| {
@@ -116,7 +116,7 @@ async fn validating_a_forced_failover_says_that_no_majority_saw_a_failure() {
 }
 
 #[tokio::test]
-async fn the_policy_is_set_key_by_key_and_only_from_the_version_named() {
+async fn a_policy_change_keeps_other_keys_and_checks_the_version() {
     let fake = Fake::leading(Log::with_orders());
     let mut policy = PolicyClient::new(connect(fake.serve().await).await);
     let set = |value: &str, version| pb::SetPolicyRequest {
@@ -173,7 +173,7 @@ async fn acknowledging_lifts_the_block() {
     let list = recovery.list_recoveries(pb::ListRecoveriesRequest::default()).await.unwrap().into_inner();
     let id = list.recoveries[0].id;
     let mut topology = TopologyClient::new(channel);
-    let whole = |answer: tonic::Response<pb::Cluster>| answer.into_inner();
+    let whole = |response: tonic::Response<pb::Cluster>| response.into_inner();
     let request = pb::GetClusterRequest { cluster: "db4:3306".into(), ..Default::default() };
     let before = whole(topology.get_cluster(request.clone()).await.unwrap());
     assert_eq!(before.blocks.len(), 1);
@@ -197,7 +197,7 @@ async fn acknowledging_lifts_the_block() {
 }
 
 #[tokio::test]
-async fn pauses_switches_and_rules_are_set_and_listed() {
+async fn downtimes_maintenance_rules_and_switches_are_set_and_listed() {
     let fake = Fake::leading(Log::with_orders());
     let mut operations = OperationsClient::new(connect(fake.serve().await).await);
     let by = || "anna".to_owned();

@@ -1,4 +1,5 @@
-//! A failure that is only observed: recorded with what would have been done, and with what somebody else did.
+//! Tests observe mode: a failure is recorded with what Quorate would have done, and with what another tool
+//! did.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,11 +15,11 @@ use super::{
     world::{Log, cluster_id, dead, server, verdict},
 };
 
-async fn until(fake: &Fake, is: impl Fn(&Observation) -> bool) -> Observation {
+async fn until(fake: &Fake, condition: impl Fn(&Observation) -> bool) -> Observation {
     let seen = async {
         loop {
             let known = fake.log().state.observations.values().next().cloned();
-            match known.filter(|known| is(known)) {
+            match known.filter(|known| condition(known)) {
                 Some(known) => return known,
                 None => sleep(Duration::from_millis(5)).await,
             }
@@ -28,7 +29,7 @@ async fn until(fake: &Fake, is: impl Fn(&Observation) -> bool) -> Observation {
 }
 
 #[tokio::test]
-async fn what_would_be_done_stands_beside_what_somebody_else_did() {
+async fn an_observation_records_the_plan_and_the_actual_outcome() {
     let fake = Fake::leading(Log::with_orders());
     *fake.second_verdict_ms.lock().unwrap() = 20;
     let node: Arc<dyn Backend> = fake.clone();
