@@ -1,4 +1,5 @@
-//! What is read: clusters with live facts, records, plans, explanations, health, reflection.
+//! Tests the reads: clusters with probe results, recovery records, plans, explanations, health and
+//! reflection.
 
 use quorate::{
     api::backend::Failure,
@@ -24,7 +25,7 @@ async fn a_cluster_is_told_depth_first_with_roles_and_live_facts() {
     let mut topology = TopologyClient::new(connect(fake.serve().await).await);
     let request = pb::GetClusterRequest { cluster: "orders".into(), ..Default::default() };
     let cluster = topology.get_cluster(request).await.unwrap().into_inner();
-    let told: Vec<_> = cluster
+    let members: Vec<_> = cluster
         .members
         .iter()
         .map(|m| (m.depth, m.address.as_str(), m.role(), m.status.as_str(), m.source.as_str()))
@@ -36,13 +37,13 @@ async fn a_cluster_is_told_depth_first_with_roles_and_live_facts() {
         (2, "db3:3306", Replica, "nonreplicating", "db2:3306"),
         (1, "db4:3306", Replica, "lag", "db1:3306"),
     ];
-    assert_eq!(told, wanted);
+    assert_eq!(members, wanted);
     let ahead: Vec<_> =
         cluster.members.iter().map(|m| m.live.as_ref().unwrap().gtid_ahead.as_str()).collect();
     assert_eq!(ahead, ["", "", "", ERRANT], "what the primary wrote since it was read is not errant");
     let live = cluster.members[2].live.as_ref().unwrap();
     assert_eq!((live.lag_s, live.receiver_error.as_str()), (None, "2003: cannot connect"));
-    assert_eq!(live.offline_mode, None, "what was not read is absent");
+    assert_eq!(live.offline_mode, None, "a value that was not read is absent");
     assert_eq!(cluster.problems[0].code, "DeadPrimary");
     let list = topology.list_clusters(pb::ListClustersRequest::default()).await.unwrap().into_inner();
     assert_eq!(list.clusters[0].primary, "db1:3306");
@@ -50,7 +51,7 @@ async fn a_cluster_is_told_depth_first_with_roles_and_live_facts() {
 }
 
 #[tokio::test]
-async fn a_server_on_which_a_fence_may_still_land_is_shown_so() {
+async fn a_fence_with_an_unknown_outcome_is_reported() {
     let fake = Fake::leading(Log::given_up());
     let node = fake.serve().await;
     let mut topology = TopologyClient::new(connect(node).await);
@@ -67,7 +68,7 @@ async fn a_server_on_which_a_fence_may_still_land_is_shown_so() {
 }
 
 #[tokio::test]
-async fn a_record_tells_who_saw_what_who_was_chosen_and_what_was_lost() {
+async fn a_record_has_the_verdicts_the_candidate_and_the_lost_transactions() {
     let fake = Fake::leading(Log::after_failover());
     let mut recovery = RecoveryClient::new(connect(fake.serve().await).await);
     let list = recovery.list_recoveries(pb::ListRecoveriesRequest::default()).await.unwrap().into_inner();
@@ -88,22 +89,22 @@ async fn an_explanation_says_who_agrees_and_why_others_do_not_count() {
     let fake = Fake::leading(Log::with_orders());
     let mut recovery = RecoveryClient::new(connect(fake.serve().await).await);
     let request = pb::ExplainRequest { cluster: "orders".into(), stale: false };
-    let answer = recovery.explain(request.clone()).await.unwrap().into_inner();
-    let ages: Vec<_> = answer.witnesses.iter().map(|w| w.age_ms).collect();
+    let response = recovery.explain(request.clone()).await.unwrap().into_inner();
+    let ages: Vec<_> = response.witnesses.iter().map(|w| w.age_ms).collect();
     assert_eq!(ages, [Some(40), Some(9_000), None]);
-    let told: Vec<_> =
-        answer.witnesses.iter().map(|w| (w.node, w.finding.as_str(), w.not_counted.as_str())).collect();
+    let verdicts: Vec<_> =
+        response.witnesses.iter().map(|w| (w.node, w.finding.as_str(), w.not_counted.as_str())).collect();
     assert_eq!(
-        told,
+        verdicts,
         [(1, "DeadPrimary", ""), (2, "DeadPrimary", "its verdict is 9000 ms old"), (3, "", "no verdict")]
     );
-    let agreement = answer.agreement.unwrap();
+    let agreement = response.agreement.unwrap();
     assert_eq!((agreement.agreed, agreement.have, agreement.need, agreement.voters), (false, 1, 2, 3));
-    assert_eq!(answer.plan.unwrap().steps.len(), 3);
+    assert_eq!(response.plan.unwrap().steps.len(), 3);
     *fake.plan.lock().unwrap() = Err(Failure::Refused(Refusal::NoSafeCandidate { considered: vec![] }));
-    let answer = recovery.explain(request).await.unwrap().into_inner();
-    assert!(answer.plan.is_none());
-    assert_eq!(answer.plan_refusal.unwrap().reason, "NO_SAFE_CANDIDATE");
+    let response = recovery.explain(request).await.unwrap().into_inner();
+    assert!(response.plan.is_none());
+    assert_eq!(response.plan_refusal.unwrap().reason, "NO_SAFE_CANDIDATE");
 }
 
 #[tokio::test]
@@ -136,9 +137,9 @@ async fn reflection_tells_the_public_services() {
         ask(MessageRequest::ListServices(String::new())),
         ask(MessageRequest::FileContainingSymbol("quorate.v1.Topology".into())),
     ];
-    let mut answers =
+    let mut responses =
         reflection.server_reflection_info(tokio_stream::iter(requests)).await.unwrap().into_inner();
-    let first = answers.message().await.unwrap().unwrap().message_response.unwrap();
+    let first = responses.message().await.unwrap().unwrap().message_response.unwrap();
     let MessageResponse::ListServicesResponse(list) = first else { panic!("{first:?}") };
     let mut names: Vec<String> = list.service.into_iter().map(|s| s.name).collect();
     names.sort();
@@ -152,6 +153,6 @@ async fn reflection_tells_the_public_services() {
         "quorate.v1.Topology",
     ];
     assert_eq!(names, wanted);
-    let second = answers.message().await.unwrap().unwrap().message_response.unwrap();
+    let second = responses.message().await.unwrap().unwrap().message_response.unwrap();
     assert!(matches!(second, MessageResponse::FileDescriptorResponse(_)), "{second:?}");
 }

@@ -1,4 +1,4 @@
-//! mTLS on the client port: who has no certificate of the right authority, or an expired one, is let in nowhere.
+//! Tests mutual TLS on the client port: a client needs an unexpired certificate from the right CA.
 
 use std::{fs, net::SocketAddr, path::Path};
 
@@ -22,7 +22,7 @@ pub fn authority() -> Authority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// Certificate and key, PEM.
+/// Returns a certificate and its key as PEM.
 pub fn leaf(by: &Authority, expired: bool) -> (String, String) {
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     if expired {
@@ -33,7 +33,7 @@ pub fn leaf(by: &Authority, expired: bool) -> (String, String) {
     (params.signed_by(&key, by).unwrap().pem(), key.serialize_pem())
 }
 
-/// Writes a node's files and names them.
+/// Writes a node's TLS files and returns their paths.
 pub fn files(folder: &Path, ca: &Authority, (cert, key): &(String, String)) -> ClientTls {
     let write = |name: &str, text: &str| {
         let path = folder.join(name);
@@ -68,24 +68,24 @@ async fn only_certificates_of_the_right_authority_are_let_in() {
     let (ours, theirs) = (authority(), authority());
     let fake = Fake::leading(Log::with_orders());
     let address = fake.serve_with(Some(files(folder.path(), &ours, &leaf(&ours, false)))).await;
-    ask(address, &ours, Some(leaf(&ours, false))).await.expect("a good one is let in");
-    for (who, trusts, identity) in [
+    ask(address, &ours, Some(leaf(&ours, false))).await.expect("a valid certificate is accepted");
+    for (case, trusts, identity) in [
         ("no certificate", &ours, None),
-        ("a certificate of another authority", &ours, Some(leaf(&theirs, false))),
+        ("a certificate from another CA", &ours, Some(leaf(&theirs, false))),
         ("an expired certificate", &ours, Some(leaf(&ours, true))),
-        ("a client that trusts another authority", &theirs, Some(leaf(&ours, false))),
+        ("a client that trusts another CA", &theirs, Some(leaf(&ours, false))),
     ] {
-        let error = ask(address, trusts, identity).await.expect_err(who);
-        assert!(error_info(&error).is_none(), "{who}: no node answered: {error}");
+        let error = ask(address, trusts, identity).await.expect_err(case);
+        assert!(error_info(&error).is_none(), "{case}: the error must come from the transport: {error}");
     }
 }
 
 #[tokio::test]
-async fn a_node_with_an_expired_certificate_is_not_believed() {
+async fn a_node_with_an_expired_certificate_is_not_trusted() {
     let folder = tempfile::tempdir().unwrap();
     let ours = authority();
     let fake = Fake::leading(Log::with_orders());
     let address = fake.serve_with(Some(files(folder.path(), &ours, &leaf(&ours, true)))).await;
     let error = ask(address, &ours, Some(leaf(&ours, false))).await.unwrap_err();
-    assert!(error_info(&error).is_none(), "no node is believed: {error}");
+    assert!(error_info(&error).is_none(), "the error must come from the transport: {error}");
 }

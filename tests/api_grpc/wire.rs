@@ -1,4 +1,4 @@
-//! Requests and answers as bytes, made of the descriptors.
+//! Builds arbitrary requests as raw bytes from the protobuf descriptors, and sends them.
 
 use futures::StreamExt as _;
 use proptest::prelude::*;
@@ -15,7 +15,7 @@ use tonic::{
 
 use crate::spoil::{odd_number, odd_text};
 
-/// Bytes as they are.
+/// A codec that passes bytes through unchanged.
 #[derive(Default)]
 pub struct Raw;
 
@@ -50,7 +50,7 @@ impl Decoder for Raw {
     }
 }
 
-/// A call of `quorate.v1`.
+/// A method of `quorate.v1`.
 #[derive(Debug, Clone)]
 pub struct Call {
     pub path: String,
@@ -85,7 +85,7 @@ fn message<'a>(set: &'a FileDescriptorSet, name: &str) -> Option<&'a DescriptorP
     })
 }
 
-/// Decisions, drawn before the request is made of them.
+/// The random choices from which a request is built.
 #[derive(Debug, Clone)]
 pub struct Draws(Vec<(u8, u64, String)>, usize);
 
@@ -133,7 +133,7 @@ fn field(bytes: &mut Vec<u8>, number: i32, content: &[u8]) {
     bytes.extend_from_slice(content);
 }
 
-/// A request of that type, its fields as the draws say.
+/// Encodes a request of the named type, with fields chosen by `draws`.
 pub fn request(set: &FileDescriptorSet, name: &str, draws: &mut Draws, depth: u32) -> Vec<u8> {
     let mut bytes = Vec::new();
     let Some(descriptor) = message(set, name) else { return bytes };
@@ -165,13 +165,13 @@ pub fn request(set: &FileDescriptorSet, name: &str, draws: &mut Draws, depth: u3
     bytes
 }
 
-/// The end of a call: the first message, or the status. Streams are not awaited further.
+/// Sends a request and waits for the first response message or the error.
 pub async fn call(channel: Channel, path: &str, body: Vec<u8>) -> Result<(), Status> {
     let mut grpc = Grpc::new(channel);
     grpc.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
     let path: PathAndQuery = path.parse().unwrap();
     let mut request = Request::new(body);
     request.metadata_mut().insert("grpc-timeout", "300m".parse().unwrap());
-    let mut answers = grpc.server_streaming(request, path, Raw).await?.into_inner();
-    answers.next().await.transpose().map(drop)
+    let mut responses = grpc.server_streaming(request, path, Raw).await?.into_inner();
+    responses.next().await.transpose().map(drop)
 }

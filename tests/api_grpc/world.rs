@@ -1,4 +1,4 @@
-//! A state made by commands, and what a node sees of its servers.
+//! Fixtures: a replicated state that is built from commands, and probe results for its servers.
 
 use std::collections::BTreeMap;
 
@@ -55,28 +55,28 @@ fn identity(n: u32) -> Identity {
     Identity { flavor: Flavor::MySql, server_uuid: Some(format!("uuid-{n}")), server_id: n, server_uid: None }
 }
 
-/// The log, as far as tests write it.
+/// An in-memory log with its applied state.
 pub struct Log {
     pub state: State,
     pub index: u64,
 }
 
 impl Log {
-    /// Three voters and nothing else.
+    /// Returns a group of three voters without clusters.
     pub fn new() -> Self {
         let mut state = State::default();
         state.set_voters((1..=3).map(|n| (n, format!("inc{n}"))).collect());
         Self { state, index: 10 }
     }
 
-    /// One cluster `orders`: db1 the primary, db2 and db4 below it, db3 below db2.
+    /// Returns one cluster, `orders`: db1 is the primary, db2 and db4 replicate from it, and db3 from db2.
     pub fn with_orders() -> Self {
         let mut log = Self::new();
         log.apply(adopt());
         log
     }
 
-    /// The same after db1 died and db2 took over, block and all.
+    /// Returns `orders` after a failover from db1 to db2, with the cooldown still active.
     pub fn after_failover() -> Self {
         let mut log = Self::with_orders();
         for node in 1..=3 {
@@ -112,7 +112,7 @@ impl Log {
         log
     }
 
-    /// A failover that was given up while its fence of db1 may still land.
+    /// Returns `orders` during an aborted failover whose fence of db1 may still take effect.
     pub fn given_up() -> Self {
         let mut log = Self::with_orders();
         for node in 1..=3 {
@@ -124,7 +124,7 @@ impl Log {
         log
     }
 
-    /// Applies it; panics when it is refused.
+    /// Applies a change, and panics if it is refused.
     pub fn apply(&mut self, change: Change) -> u64 {
         match self.submit(change, "quorate", None, 1) {
             (_, Outcome::Done { id, .. }) => id,
@@ -338,8 +338,8 @@ fn facts(n: u32, source: Option<u32>) -> ServerFacts {
 /// A transaction that no primary of this cluster wrote.
 pub const ERRANT: &str = "99999999-9999-9999-9999-999999999999:1";
 
-/// All four answer: db4 lags and holds a transaction of its own, db3's receiver is broken, db2 was read a moment later
-/// than the primary.
+/// Returns probe results in which all four servers respond. db4 lags and has an errant transaction, db3's IO
+/// thread is broken, and db2 was probed slightly later than the primary.
 pub fn live() -> BTreeMap<ServerId, LiveServer> {
     let mut live = BTreeMap::new();
     for (n, source) in [(1, None), (2, Some(1)), (3, Some(2)), (4, Some(1))] {
