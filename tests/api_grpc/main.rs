@@ -1,6 +1,7 @@
 //! Tests of the gRPC API, with a real listener in front of a fake backend.
 #![allow(clippy::unwrap_used)] // tests fail by panicking
 
+mod drain;
 mod errors;
 mod events;
 mod fake;

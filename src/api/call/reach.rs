@@ -132,6 +132,31 @@ mod tests {
     use prost_reflect::Kind;
 
     use super::*;
+    use crate::{
+        core::samples,
+        model::server::{ClusterId, Flavor},
+    };
+
+    #[test]
+    fn an_operator_of_some_clusters_can_evacuate_only_those() {
+        let clusters = ["mine", "other"].map(|id| {
+            (ClusterId(id.into()), Cluster { id: ClusterId(id.into()), ..samples::cluster(Flavor::MySql, 0) })
+        });
+        let state = State { clusters: clusters.into(), ..State::default() };
+        let authorize = |granted: &str, allowed_clusters: Vec<String>| {
+            let grant = Grant { name: None, role: Some(Role::Viewer), clusters: vec![granted.into()] };
+            let mut request = proto::v1::DrainServersRequest {
+                datacenter: "dc1".into(),
+                allowed_clusters,
+                ..Default::default()
+            };
+            resolve_and_authorize(&grant, &mut request, &state).ok().map(|()| request.allowed_clusters)
+        };
+        assert_eq!(authorize("mine", vec![]), Some(vec!["mine".to_owned()]));
+        assert_eq!(authorize("mine", vec!["other".into()]), None);
+        assert_eq!(authorize("mine", vec![String::new()]), None);
+        assert_eq!(authorize("unknown", vec![]), None);
+    }
 
     #[test]
     fn every_text_field_that_an_operator_can_send_is_classified() {

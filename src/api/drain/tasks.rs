@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How long a call waits for its task to end before it returns the progress so far.
-const POLL_WAIT: Duration = Duration::from_millis(500);
+const POLL_WAIT: Duration = Duration::from_millis(200);
 /// How long a result is kept for a client that has not fetched it.
 const RESULT_RETENTION: Duration = Duration::from_secs(60);
 /// How long a task waits for another one to finish with a cluster.
