@@ -1,7 +1,7 @@
-//! Real servers for the live tests: found, started on free ports of loopback, ended with the test.
+//! Finds real MySQL and MariaDB programs, starts them on free loopback ports and stops them when a test ends.
 //!
-//! A server program is named by `QUORATE_MYSQLD` / `QUORATE_MARIADBD`, or stands where `cargo chaos install` puts it,
-//! or on `PATH`. Where there is none the test says so by name and ends.
+//! A server program is taken from `QUORATE_MYSQLD` or `QUORATE_MARIADBD`, else from the directory that `cargo
+//! chaos install` fills, else from `PATH`. If none is found, the test prints that it was skipped and passes.
 #![allow(dead_code)]
 
 pub mod ports;
@@ -30,10 +30,10 @@ use quorate::{
 use release::Release;
 use tokio::sync::{Mutex, MutexGuard};
 
-/// Every wait of a live test: generous, and never the subject.
+/// Timeout for every wait in a live test. It is generous, because these tests do not measure speed.
 pub const PATIENCE: Duration = Duration::from_secs(40);
 
-/// One live test at a time: servers are large, the machine is small.
+/// Returns a guard that lets only one live test run at a time, because the servers need a lot of memory.
 pub async fn one_at_a_time() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::const_new(());
     TURN.lock().await
@@ -49,7 +49,7 @@ pub struct Install {
 }
 
 impl Install {
-    /// The program of that flavour, or `None` with a line that says so.
+    /// Finds the server program for `flavor`. If there is none, prints a "skipped" line and returns `None`.
     pub fn find(flavor: Flavor) -> Option<Self> {
         let (variable, program, bundle) = match flavor {
             Flavor::MySql => ("QUORATE_MYSQLD", "mysqld", "mysql"),
@@ -73,7 +73,8 @@ impl Install {
     }
 
     fn on_host(flavor: Flavor, program: PathBuf) -> Self {
-        // .../usr/sbin/mysqld -> .../usr; a wrapper of the rig -> the root it runs.
+        // Maps .../usr/sbin/mysqld to .../usr, and a wrapper script of the chaos harness to the unpacked root
+        // that it runs.
         let real = program.canonicalize().unwrap();
         let above = real.parent().and_then(Path::parent).unwrap();
         let unpacked = above.join("root/usr");
@@ -82,14 +83,19 @@ impl Install {
     }
 
     fn of(flavor: Flavor, program: PathBuf, usr: PathBuf) -> Self {
-        let said = Command::new(&program).arg("--version").output().unwrap().stdout;
-        let said = String::from_utf8_lossy(&said);
-        let release = Release::read(&said).unwrap_or_else(|| panic!("{}: {said}", program.display()));
-        assert_eq!(release.is_mariadb, flavor == Flavor::MariaDb, "{} is no {flavor}", program.display());
+        let version = Command::new(&program).arg("--version").output().unwrap().stdout;
+        let version = String::from_utf8_lossy(&version);
+        let release = Release::read(&version).unwrap_or_else(|| panic!("{}: {version}", program.display()));
+        assert_eq!(
+            release.is_mariadb,
+            flavor == Flavor::MariaDb,
+            "{} is not a {flavor} server",
+            program.display()
+        );
         Self { flavor, program, usr, release }
     }
 
-    /// A statement or an option in the words of this release.
+    /// Translates a statement or an option into the syntax of this server version.
     pub fn words(&self, text: &str) -> String {
         self.release.words(text)
     }
@@ -100,7 +106,8 @@ impl Install {
     }
 
     fn base(&self, data: &Path) -> Vec<String> {
-        // One a server: a MariaDB that starts deletes the temporary tables of every other one in the same directory.
+        // Each server needs its own tmpdir: at startup, MariaDB deletes all temporary tables in that
+        // directory, including those of other servers.
         let tmp = data.with_file_name("tmp");
         fs::create_dir_all(&tmp).unwrap();
         let mut args = vec![
@@ -128,9 +135,9 @@ fn target() -> PathBuf {
         .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("target"), PathBuf::from)
 }
 
-/// The account of Quorate in these tests.
+/// Quorate's MySQL account in these tests.
 pub const USER: &str = "quorate";
-/// Its password: a canary that no output may show.
+/// The password of that account. It is a canary value that must never appear in any output.
 pub const PASSWORD: &str = "canary-quorate-7f3a";
 pub const REPL_PASSWORD: &str = "canary-repl-91cc";
 
@@ -168,7 +175,7 @@ fn run_dir() -> &'static Path {
         let all = target().join("live");
         let dir = all.join(std::process::id().to_string());
         fs::create_dir_all(&dir).unwrap();
-        // What test processes that are no more have left behind.
+        // Remove the directories of test processes that no longer exist.
         for entry in fs::read_dir(&all).unwrap().flatten() {
             if !Path::new("/proc").join(entry.file_name()).exists() {
                 let _ = fs::remove_dir_all(entry.path());
@@ -178,14 +185,14 @@ fn run_dir() -> &'static Path {
     })
 }
 
-/// Short: a socket's path has 107 characters at most.
+/// Returns a socket path in the temporary directory, because such paths are limited to 107 characters.
 fn socket(port: u16) -> String {
     std::env::temp_dir().join(format!("q-{}-{port}.sock", std::process::id())).display().to_string()
 }
 
 impl Server {
-    /// Starts a server on a copy of the template, with more options.
-    pub async fn start(install: &Install, number: u32, more: &[&str]) -> Self {
+    /// Starts a server on a copy of the template data directory, with additional options.
+    pub async fn start(install: &Install, number: u32, extra_options: &[&str]) -> Self {
         let template = template(install).await;
         let dir = run_dir().join(format!("{}-{number}-{}", install.flavor, free_port()));
         let copied = Command::new("cp").arg("-a").arg(&template).arg(&dir).status().unwrap();
@@ -195,14 +202,14 @@ impl Server {
             number,
             port: free_port(),
             dir,
-            args: more.iter().map(ToString::to_string).collect(),
+            args: extra_options.iter().map(ToString::to_string).collect(),
             child: None,
         };
         server.boot().await;
         server
     }
 
-    /// Starts it again on the data it has.
+    /// Starts the server on its existing data directory and waits until it accepts logins.
     pub async fn boot(&mut self) {
         let mut args = self.install.base(&self.dir.join("data"));
         args.extend(options(self.install.flavor, self.number, self.port));
@@ -213,7 +220,8 @@ impl Server {
         let log = fs::File::create(self.dir.join("log")).unwrap();
         let child = Command::new(&self.install.program)
             .args(&args)
-            // Nothing may take the machine's clock for UTC: five and a half hours east, without tzdata.
+            // UTC+5:30, spelled so that no tzdata is needed. This exposes code that assumes that servers run
+            // in UTC.
             .env("TZ", "QRT-5:30")
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
@@ -227,7 +235,7 @@ impl Server {
             assert!(ended.is_none(), "{}", self.log());
             assert!(
                 began.elapsed() < PATIENCE,
-                "DEADLINE MISSED: the server does not answer: {}",
+                "DEADLINE MISSED: the server does not respond: {}",
                 self.log()
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -263,14 +271,14 @@ impl Server {
         assert!(Command::new("kill").args([name, &self.pid()]).status().unwrap().success());
     }
 
-    /// Returns once every thread stands still: a signal is taken when a thread next enters the kernel, and until then the
-    /// server may answer.
+    /// Sends SIGSTOP and waits until all threads have stopped. A thread receives the signal only when it next
+    /// enters the kernel, and until then the server may still respond.
     pub fn freeze(&self) {
         self.signal("-STOP");
-        let pid = self.child.as_ref().expect("it runs").id();
+        let pid = self.child.as_ref().expect("the server is running").id();
         let deadline = std::time::Instant::now() + Duration::from_secs(30);
         while !stands_still(pid) {
-            assert!(std::time::Instant::now() < deadline, "process {pid} goes on after SIGSTOP");
+            assert!(std::time::Instant::now() < deadline, "process {pid} is still running after SIGSTOP");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -286,23 +294,23 @@ impl Server {
         }
     }
 
-    /// A connection of a test's own, as any account.
+    /// Opens a connection as the given account, and panics if the login fails.
     pub async fn connect(&self, user: &str, password: &str) -> Conn {
         Conn::new(self.opts(user, password)).await.unwrap()
     }
 
-    /// Whether that account is let in.
+    /// Tries to open a connection as the given account.
     pub async fn try_connect(&self, user: &str, password: &str) -> Result<Conn, mysql_async::Error> {
         Conn::new(self.opts(user, password)).await
     }
 
-    /// Ends every session of an account.
+    /// Kills every session of an account.
     pub async fn kill_sessions_of(&self, user: &str) {
         let mut root = self.root().await;
         let list = format!("SELECT id FROM information_schema.processlist WHERE user='{user}'");
         let sessions: Vec<u64> = root.query(list).await.unwrap();
         for session in sessions {
-            // It may have gone by itself.
+            // The session may already have ended.
             let _ = root.query_drop(format!("KILL CONNECTION {session}")).await;
         }
     }
@@ -315,7 +323,7 @@ impl Server {
         self.connect("admin", "admin").await
     }
 
-    /// How a client of the application logs in.
+    /// Returns the connection options of an application client.
     pub fn app_opts(&self) -> OptsBuilder {
         self.opts("app", "app")
     }
@@ -333,7 +341,7 @@ impl Server {
             .unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
 
-    /// One value, as text.
+    /// Runs a query and returns the first column of its first row as text.
     pub async fn value(&self, sql: &str) -> Option<String> {
         self.try_value(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
@@ -344,12 +352,13 @@ impl Server {
         Ok(first.and_then(text))
     }
 
-    /// Polls until a value of a statement is as wished.
-    pub async fn until(&self, what: &str, sql: &str, wished: impl Fn(Option<&str>) -> bool) {
+    /// Polls a query until `condition` accepts its value. `what` describes the condition in the timeout
+    /// message.
+    pub async fn until(&self, what: &str, sql: &str, condition: impl Fn(Option<&str>) -> bool) {
         let began = Instant::now();
         loop {
             let value = self.try_value(sql).await;
-            if wished(value.as_ref().ok().and_then(Option::as_deref)) {
+            if condition(value.as_ref().ok().and_then(Option::as_deref)) {
                 return;
             }
             assert!(began.elapsed() < PATIENCE, "DEADLINE MISSED: {what}: {value:?}");
@@ -357,7 +366,7 @@ impl Server {
         }
     }
 
-    /// Facts over a connection of their own.
+    /// Reads the server's facts over a new connection.
     pub async fn facts(&self) -> ServerFacts {
         self.reading().await.facts
     }
@@ -374,7 +383,7 @@ impl Server {
         }
     }
 
-    /// Makes it a replica of `source`.
+    /// Makes this server a read-only replica of `source` and waits until its IO thread is connected.
     pub async fn follow(&self, source: &Server) {
         let port = source.port;
         let sql = match self.install.flavor {
@@ -447,7 +456,7 @@ fn options(flavor: Flavor, number: u32, port: u16) -> Vec<String> {
     args
 }
 
-/// The grants of Quorate's account, as the README names them.
+/// Returns the grants of Quorate's account, as listed in the README.
 pub fn grants(flavor: Flavor) -> &'static [&'static str] {
     match flavor {
         Flavor::MySql => &[
@@ -465,11 +474,12 @@ pub fn grants(flavor: Flavor) -> &'static [&'static str] {
     }
 }
 
-/// An initialised data directory with the accounts, made once per run of the tests.
+/// Returns an initialised data directory that contains the test accounts. It is created once per test process
+/// and flavor.
 async fn template(install: &Install) -> PathBuf {
     static MADE: Mutex<Vec<(Flavor, PathBuf)>> = Mutex::const_new(Vec::new());
-    let mut made = MADE.lock().await;
-    if let Some((_, dir)) = made.iter().find(|(flavor, _)| *flavor == install.flavor) {
+    let mut templates = MADE.lock().await;
+    if let Some((_, dir)) = templates.iter().find(|(flavor, _)| *flavor == install.flavor) {
         return dir.clone();
     }
     let dir = run_dir().join(format!("template-{}", install.flavor));
@@ -505,7 +515,7 @@ async fn template(install: &Install) -> PathBuf {
             fs::remove_file(entry.path()).unwrap();
         }
     }
-    made.push((install.flavor, dir.clone()));
+    templates.push((install.flavor, dir.clone()));
     dir
 }
 
@@ -537,7 +547,7 @@ fn initialise(install: &Install, data: &Path) {
     let mut command = Command::new(&install.program);
     let log = fs::File::create(data.with_extension("log")).unwrap();
     command.args(install.base(data)).stdout(Stdio::null()).stderr(log);
-    // The machine's number of asynchronous I/O contexts may be used up by other servers.
+    // Other servers may have used up the machine's asynchronous I/O contexts.
     command.arg("--innodb-use-native-aio=OFF");
     match install.flavor {
         Flavor::MySql => {
@@ -556,7 +566,7 @@ fn initialise(install: &Install, data: &Path) {
             let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
             let mut input = child.stdin.take().unwrap();
             input.write_all(b"create database mysql;\nuse mysql;\nSET @auth_root_socket=NULL;\n").unwrap();
-            // `mysql_...` up to MariaDB 10, `mariadb_...` from 11 on.
+            // The files are named `mysql_...` up to MariaDB 10, and `mariadb_...` from 11 on.
             let files = [
                 "system_tables",
                 "performance_tables",
@@ -579,12 +589,13 @@ fn initialise(install: &Install, data: &Path) {
     }
 }
 
-/// Whether all threads of a process are stopped (`proc(5)`: the state stands behind the name in brackets).
+/// Returns whether all threads of a process are stopped. In `stat`, the state follows the parenthesised name
+/// (`proc(5)`).
 fn stands_still(pid: u32) -> bool {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("its threads");
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process exists");
     threads.flatten().all(|thread| match std::fs::read_to_string(thread.path().join("stat")) {
         Ok(stat) => stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')),
-        // It ended meanwhile.
+        // The thread has exited in the meantime.
         Err(_) => true,
     })
 }

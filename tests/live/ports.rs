@@ -1,4 +1,4 @@
-//! Ports of loopback that nobody uses and nobody is given by chance.
+//! Allocates free loopback ports for tests.
 
 use std::{
     hash::{BuildHasher, RandomState},
@@ -9,11 +9,13 @@ use std::{
     },
 };
 
-/// Below the ports that the kernel hands out itself: an outgoing connection cannot take one between here and its use.
+/// The range lies below the kernel's ephemeral ports, so an outgoing connection cannot take a port before the
+/// test binds it.
 const FIRST: u32 = 10_000;
 const COUNT: u32 = 22_000;
 
-/// Never the same one twice in a process, and a random beginning for each process.
+/// Returns a free port. Each process starts at a random point in the range and counts up, so it does not get
+/// a port twice.
 pub fn free_port() -> u16 {
     static NEXT: LazyLock<AtomicU32> =
         LazyLock::new(|| AtomicU32::new(RandomState::new().hash_one(0) as u32 % COUNT));

@@ -1,4 +1,4 @@
-//! Topologies that are not adopted, and names that nobody knows: what the command line says about real servers.
+//! Checks the CLI's errors for topologies that cannot be adopted and for unknown names, against real servers.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use crate::{
 };
 use quorate::model::server::Flavor;
 
-/// One node, and nothing adopted by it.
+/// Starts a group of one node that manages no cluster.
 fn lone_node() -> Group {
     let group = Group::watching(1, PASSWORD, REPL_PASSWORD);
     group.init();
@@ -18,20 +18,23 @@ fn lone_node() -> Group {
     group
 }
 
-/// A discovery fails for this reason, in these words, and leaves nothing behind.
-fn refused(group: &Group, seed: &Server, reason: &str, words: &[&str]) {
-    let ran = group.at(1, &["discover", &seed.address().to_string(), "--json"]);
-    let error: Value = serde_json::from_str(&ran.err).unwrap_or_else(|_| panic!("{}{}", ran.out, ran.err));
-    assert_eq!((ran.code, &error["error"]["reason"]), (1, &reason.into()), "{error}");
+/// Asserts that discovery fails with `reason`, that its message contains all `fragments`, and that no cluster
+/// is adopted.
+fn refused(group: &Group, seed: &Server, reason: &str, fragments: &[&str]) {
+    let output = group.at(1, &["discover", &seed.address().to_string(), "--json"]);
+    let error: Value =
+        serde_json::from_str(&output.err).unwrap_or_else(|_| panic!("{}{}", output.out, output.err));
+    assert_eq!((output.code, &error["error"]["reason"]), (1, &reason.into()), "{error}");
     let text = error["error"]["text"].as_str().unwrap();
     eprintln!("{reason}: {text}");
-    for word in words {
-        assert!(text.contains(word), "{text}\nlacks {word}");
+    for fragment in fragments {
+        assert!(text.contains(fragment), "{text}\nlacks {fragment}");
     }
-    assert_eq!(group.json(1, &["clusters"]), Value::Array(vec![]), "nothing half done");
+    assert_eq!(group.json(1, &["clusters"]), Value::Array(vec![]), "a refused discovery must adopt nothing");
 }
 
-/// Points without waiting for a success that never comes.
+/// Points `replica` at `source` without waiting for a connection, which may be impossible in these
+/// topologies.
 async fn point(replica: &Server, source: &Server) {
     let port = source.port;
     let sql = match replica.install.flavor {
@@ -58,14 +61,19 @@ pub async fn bad_topologies(flavor: Flavor) {
     let group = lone_node();
     let one = Server::start(&install, 1, &[]).await;
     let here = one.address().to_string();
-    refused(&group, &one, "INVALID_ARGUMENT", &[&here, "replicates from nobody", "Point a replica at it"]);
+    refused(
+        &group,
+        &one,
+        "INVALID_ARGUMENT",
+        &[&here, "has no source and no replicas", "Point a replica at it"],
+    );
 
     let grant = if flavor == Flavor::MySql { "REPLICATION CLIENT" } else { "SLAVE MONITOR" };
     one.sql(&format!("SET sql_log_bin=0; REVOKE {grant} ON *.* FROM 'quorate'@'%'")).await;
     refused(&group, &one, "LOGIN_FAILED", &[&here, &format!("GRANT {grant} ON *.* TO")]);
     one.sql(&format!("SET sql_log_bin=0; GRANT {grant} ON *.* TO 'quorate'@'%'")).await;
 
-    // The second server 1: replication refuses to start, and the channel is there.
+    // A second server with server_id 1. Its replication cannot start, but the channel exists.
     let mut twin = Server::start(&install, 1, &[]).await;
     let there = twin.address().to_string();
     point(&twin, &one).await;
@@ -73,7 +81,7 @@ pub async fn bad_topologies(flavor: Flavor) {
         &group,
         &twin,
         "DUPLICATE_SERVER_ID",
-        &["server_id 1 ", &here, &there, "Give one of them another"],
+        &["server_id 1 ", &here, &there, "Change it on one of them"],
     );
 
     twin.sql("SET GLOBAL server_id=2").await;
@@ -94,38 +102,42 @@ pub async fn bad_topologies(flavor: Flavor) {
     }
 
     point(&one, &twin).await;
-    refused(&group, &one, "REPLICATION_LOOP", &["replicate in a circle", &here, &there]);
+    refused(&group, &one, "REPLICATION_LOOP", &["form a replication loop", &here, &there]);
     unpoint(&one).await;
     unpoint(&twin).await;
     unknown_names(&group, &one, &twin).await;
 }
 
-/// What nobody knows is answered with what is near; the rest of a good topology stays as it is.
+/// Checks that unknown names get a suggestion, and that discovering an adopted cluster again does not change
+/// it.
 async fn unknown_names(group: &Group, one: &Server, two: &Server) {
     two.follow(one).await;
     group.json(1, &["discover", &two.address().to_string(), "--alias", "orders"]);
     let member = one.address().to_string();
     let digits = (0..10).map(|digit| format!("{}{digit}", &member[..member.len() - 1]));
-    let near = digits.into_iter().find(|near| *near != member && *near != two.address().to_string()).unwrap();
-    for (words, says) in [
+    let similar = digits
+        .into_iter()
+        .find(|similar| *similar != member && *similar != two.address().to_string())
+        .unwrap();
+    for (args, expected) in [
         (vec!["topology", "ordres"], "did you mean orders"),
         (vec!["switchover", "ordres"], "did you mean orders"),
-        (vec!["switchover", "orders", "--to", &near], &member),
-        (vec!["forget", "--server", &near], &member),
-        (vec!["promotion-rule", &near, "must_not"], &member),
+        (vec!["switchover", "orders", "--to", &similar], &member),
+        (vec!["forget", "--server", &similar], &member),
+        (vec!["promotion-rule", &similar, "must_not"], &member),
         (vec!["recovery", "77"], "77"),
     ] {
-        let ran = group.at(1, &words);
-        eprintln!("{words:?}: {}", ran.err.trim());
-        assert_eq!(ran.code, 1, "{words:?}: {}{}", ran.out, ran.err);
-        assert!(ran.err.contains(says), "{words:?}: {}\nlacks {says}", ran.err);
+        let output = group.at(1, &args);
+        eprintln!("{args:?}: {}", output.err.trim());
+        assert_eq!(output.code, 1, "{args:?}: {}{}", output.out, output.err);
+        assert!(output.err.contains(expected), "{args:?}: {}\nlacks {expected}", output.err);
     }
-    let again = group.at(1, &["discover", &member, "--alias", "other"]);
-    assert_eq!(again.code, 0, "{}", again.err);
-    let shown = [again.out, again.err].concat();
-    assert!(shown.contains("it keeps the name orders; `quorate alias orders other`"), "{shown}");
-    assert_eq!(group.json(1, &["clusters"]).as_array().unwrap().len(), 1, "it is adopted once");
-    until("both members are well", || {
+    let rediscovered = group.at(1, &["discover", &member, "--alias", "other"]);
+    assert_eq!(rediscovered.code, 0, "{}", rediscovered.err);
+    let shown = [rediscovered.out, rediscovered.err].concat();
+    assert!(shown.contains("keeps the name orders; rename it with `quorate alias orders other`"), "{shown}");
+    assert_eq!(group.json(1, &["clusters"]).as_array().unwrap().len(), 1, "the cluster is adopted only once");
+    until("both members are healthy", || {
         let tree = group.json(1, &["topology", "orders"]).to_string();
         tree.matches("\"status\":\"ok\"").count() == 2
     });

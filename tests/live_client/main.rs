@@ -1,6 +1,6 @@
-//! Clients before a real group that watches real servers: the command line and a client in another language.
+//! Runs the CLI and a Python client against a real group that manages real servers.
 
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so
+#![allow(clippy::unwrap_used)] // tests fail by panicking
 
 mod bad_input;
 #[path = "../live/mod.rs"]
@@ -21,7 +21,7 @@ use node::{Group, until};
 use quorate::model::server::Flavor;
 use serde_json::Value;
 
-/// As a careful shop runs its servers; the other tests leave the flushing out.
+/// Durable settings, as used in production. The other live tests turn flushing off for speed.
 const DURABLE: [&str; 4] = [
     "--sync-binlog=1",
     "--innodb-flush-log-at-trx-commit=1",
@@ -29,7 +29,7 @@ const DURABLE: [&str; 4] = [
     "--innodb-doublewrite=ON",
 ];
 
-/// A group of three and a topology: s1 the primary, s2 and s3 below it.
+/// A group of three nodes and three servers: s1 is the primary, s2 and s3 are its replicas.
 struct Stage {
     group: Group,
     servers: Vec<Server>,
@@ -56,10 +56,10 @@ impl Stage {
         self.servers[n - 1].address().to_string()
     }
 
-    /// All members answer and replicate.
+    /// Returns whether all three members have the status `ok`.
     fn well(&self) -> bool {
-        let ran = self.group.at(2, &["topology", "orders", "--json"]);
-        let Ok(cluster) = serde_json::from_str::<Value>(&ran.out) else { return false };
+        let output = self.group.at(2, &["topology", "orders", "--json"]);
+        let Ok(cluster) = serde_json::from_str::<Value>(&output.out) else { return false };
         let mut members = Vec::new();
         flatten(&cluster["tree"], &mut members);
         members.len() == 3 && members.iter().all(|m| m["status"] == "ok")
@@ -74,44 +74,44 @@ fn flatten(tree: &Value, into: &mut Vec<Value>) {
 }
 
 async fn the_command_line(flavor: Flavor) {
-    let _turn = one_at_a_time().await;
-    let Some(stage) = Stage::of(flavor, &DURABLE).await else { return };
-    for (setting, wished) in
+    let _guard = one_at_a_time().await;
+    let Some(env) = Stage::of(flavor, &DURABLE).await else { return };
+    for (setting, expected) in
         [("sync_binlog", "1"), ("innodb_flush_log_at_trx_commit", "1"), ("performance_schema", "1")]
     {
-        let is = stage.servers[0].value(&format!("SELECT @@global.{setting}")).await;
-        assert_eq!(is.as_deref(), Some(wished), "{setting}");
+        let actual = env.servers[0].value(&format!("SELECT @@global.{setting}")).await;
+        assert_eq!(actual.as_deref(), Some(expected), "{setting}");
     }
-    let group = &stage.group;
+    let group = &env.group;
     refused_discoveries(group);
-    let dry = group.json(1, &["discover", &stage.address(2), "--alias", "orders", "--dry-run"]);
+    let dry = group.json(1, &["discover", &env.address(2), "--alias", "orders", "--dry-run"]);
     assert_eq!(dry["members"].as_array().unwrap().len(), 3, "{dry}");
     assert_eq!(group.json(1, &["clusters"]), Value::Array(vec![]), "a dry run adopts nothing");
-    // From a replica, by a node that may not lead: the whole topology is found.
-    let found = group.json(2, &["discover", &stage.address(2), "--alias", "orders"]);
+    // Discovery finds the whole topology even from a replica, and through a node that may be a follower.
+    let found = group.json(2, &["discover", &env.address(2), "--alias", "orders"]);
     assert_eq!((&found["adopted"], found["members"].as_array().unwrap().len()), (&Value::Bool(true), 3));
-    until("all are seen to be well", || stage.well());
+    until("all members are healthy", || env.well());
     let clusters = group.json(3, &["clusters"]);
-    assert_eq!((&clusters[0]["primary"], &clusters[0]["members"]), (&stage.address(1).into(), &3.into()));
-    // On a busy machine a moment's silence of the primary is told for a while.
+    assert_eq!((&clusters[0]["primary"], &clusters[0]["members"]), (&env.address(1).into(), &3.into()));
+    // On a busy machine, a brief probe timeout on the primary may be reported as a problem for a while.
     until("there is no problem", || group.json(3, &["clusters"])[0]["problems"] == Value::Array(vec![]));
     let tree = group.at(1, &["topology"]);
-    let signs: Vec<&str> = tree.out.lines().filter(|l| l.starts_with("+ ")).collect();
-    assert_eq!(signs.len(), 2, "{}", tree.out);
+    let replica_lines: Vec<&str> = tree.out.lines().filter(|l| l.starts_with("+ ")).collect();
+    assert_eq!(replica_lines.len(), 2, "{}", tree.out);
     let plan = group.json(1, &["plan", "orders"]);
     assert!(plan["blocked_by"].as_array().unwrap().is_empty() && !plan["new_primary"].is_null(), "{plan}");
     let explained = group.at(1, &["explain", "orders"]);
-    assert!(explained.out.contains("no failure agreed"), "{}", explained.out);
+    assert!(explained.out.contains("no quorum for a failure"), "{}", explained.out);
 
-    let to = stage.address(3);
+    let to = env.address(3);
     let dry = group.json(1, &["switchover", "orders", "--to", &to, "--dry-run"]);
     assert_eq!(dry["new_primary"], to.as_str(), "{dry}");
     assert_eq!(group.json(1, &["recoveries"]), Value::Array(vec![]), "a dry run changes nothing");
     let done = group.json(2, &["switchover", "orders", "--to", &to, "--request-id", "move-1"]);
     assert_eq!((&done["state"], &done["new_primary"]), (&"succeeded".into(), &to.as_str().into()), "{done}");
-    let again = group.json(3, &["switchover", "orders", "--to", &to, "--request-id", "move-1"]);
-    assert_eq!(again["id"], done["id"], "the same request is the same switchover");
-    until("all are seen to be well again", || stage.well());
+    let repeated = group.json(3, &["switchover", "orders", "--to", &to, "--request-id", "move-1"]);
+    assert_eq!(repeated["id"], done["id"], "a repeated request returns the same switchover");
+    until("all members are healthy again", || env.well());
     assert_eq!(group.json(1, &["recoveries", "orders"]).as_array().unwrap().len(), 1);
     let acked = group.json(1, &["ack", &done["id"].to_string(), "--comment", "seen"]);
     assert_eq!(acked["acknowledged"][0], done["id"]);
@@ -123,20 +123,20 @@ async fn the_command_line(flavor: Flavor) {
     assert_eq!(forgotten.code, 0, "{}", forgotten.err);
 }
 
-/// What cannot be adopted says why, and nothing is half done.
+/// Checks that discovering an address without a database server fails with a reason and adopts nothing.
 fn refused_discoveries(group: &Group) {
-    let nobody = format!("127.0.0.1:{}", node::free_port());
-    let http = TcpListener::bind("127.0.0.1:0").unwrap();
-    let deaf = http.local_addr().unwrap().to_string();
-    let own = format!("127.0.0.1:{}", group.nodes[0].client_port);
+    let closed_port = format!("127.0.0.1:{}", node::free_port());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent_port = listener.local_addr().unwrap().to_string();
+    let quorate_port = format!("127.0.0.1:{}", group.nodes[0].client_port);
     for (address, reasons) in [
-        (&nobody, &["SERVER_UNREACHABLE"][..]),
-        (&deaf, &["SERVER_UNREACHABLE", "NOT_A_SERVER"]),
-        (&own, &["NOT_A_SERVER", "SERVER_UNREACHABLE"]),
+        (&closed_port, &["SERVER_UNREACHABLE"][..]),
+        (&silent_port, &["SERVER_UNREACHABLE", "NOT_A_SERVER"]),
+        (&quorate_port, &["NOT_A_SERVER", "SERVER_UNREACHABLE"]),
     ] {
-        let ran = group.at(1, &["discover", address, "--json"]);
-        assert_eq!(ran.code, 1, "{address}: {}{}", ran.out, ran.err);
-        let error: Value = serde_json::from_str(&ran.err).unwrap();
+        let output = group.at(1, &["discover", address, "--json"]);
+        assert_eq!(output.code, 1, "{address}: {}{}", output.out, output.err);
+        let error: Value = serde_json::from_str(&output.err).unwrap();
         let reason = error["error"]["reason"].as_str().unwrap();
         assert!(reasons.contains(&reason), "{address}: {error}");
         assert!(error["error"]["text"].as_str().unwrap().contains(address.as_str()), "{error}");
@@ -145,21 +145,22 @@ fn refused_discoveries(group: &Group) {
 }
 
 async fn another_language(flavor: Flavor) {
-    let _turn = one_at_a_time().await;
+    let _guard = one_at_a_time().await;
     let Some(python) = python() else { return };
-    let Some(stage) = Stage::of(flavor, &[]).await else { return };
-    let endpoint = format!("127.0.0.1:{}", stage.group.nodes[1].client_port);
+    let Some(env) = Stage::of(flavor, &[]).await else { return };
+    let endpoint = format!("127.0.0.1:{}", env.group.nodes[1].client_port);
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python/client.py");
-    let run = Command::new(python).arg(script).args([&endpoint, &stage.address(2)]).output().unwrap();
+    let run = Command::new(python).arg(script).args([&endpoint, &env.address(2)]).output().unwrap();
     let (out, err) = (String::from_utf8_lossy(&run.stdout), String::from_utf8_lossy(&run.stderr));
     assert!(run.status.success(), "{out}\n{err}");
     let answer: Value = serde_json::from_str(out.lines().last().unwrap()).unwrap();
-    assert_eq!(answer["old_primary"], stage.address(1).as_str(), "{answer}");
+    assert_eq!(answer["old_primary"], env.address(1).as_str(), "{answer}");
     assert_ne!(answer["new_primary"], answer["old_primary"], "{answer}");
 }
 
-/// An interpreter with what client.py needs: `QUORATE_TEST_PYTHON`, else an environment made once under `target`.
-/// `QUORATE_TEST_PYTHON=none` skips, and says so.
+/// Returns a Python interpreter that has the dependencies of client.py: `QUORATE_TEST_PYTHON`, or else a
+/// virtual environment that is created once under `target`. With `QUORATE_TEST_PYTHON=none`, prints a
+/// "skipped" line and returns `None`.
 fn python() -> Option<PathBuf> {
     match std::env::var("QUORATE_TEST_PYTHON").as_deref() {
         Ok("none") => {
@@ -172,16 +173,16 @@ fn python() -> Option<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     let environment = target.join("python-client");
-    let (program, made) = (environment.join("bin/python"), environment.join("made"));
-    let wanted = root.join("tests/python/requirements.txt");
-    if std::fs::read(&made).ok() != std::fs::read(&wanted).ok() {
-        let run = |program: &Path, words: &[&str]| {
-            let run = Command::new(program).args(words).output().expect("python3 with venv is needed");
-            assert!(run.status.success(), "{words:?}: {}", String::from_utf8_lossy(&run.stderr));
+    let (program, installed) = (environment.join("bin/python"), environment.join("made"));
+    let requirements = root.join("tests/python/requirements.txt");
+    if std::fs::read(&installed).ok() != std::fs::read(&requirements).ok() {
+        let run = |program: &Path, word_list: &[&str]| {
+            let run = Command::new(program).args(word_list).output().expect("python3 with venv is needed");
+            assert!(run.status.success(), "{word_list:?}: {}", String::from_utf8_lossy(&run.stderr));
         };
         run(Path::new("python3"), &["-m", "venv", environment.to_str().unwrap()]);
-        run(&program, &["-m", "pip", "install", "--quiet", "-r", wanted.to_str().unwrap()]);
-        std::fs::copy(&wanted, &made).unwrap();
+        run(&program, &["-m", "pip", "install", "--quiet", "-r", requirements.to_str().unwrap()]);
+        std::fs::copy(&requirements, &installed).unwrap();
     }
     Some(program)
 }

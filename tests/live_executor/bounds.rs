@@ -1,4 +1,5 @@
-//! What is refused before a statement, and what is unknown after one.
+//! Checks that a step is refused if nothing was sent to the server, and that its outcome is unknown if a
+//! statement was sent and timed out.
 
 use mysql_async::prelude::Queryable;
 
@@ -9,11 +10,11 @@ on_both! {
     an_expired_permit_sends_nothing,
     a_permit_from_before_a_pause_sends_nothing,
     a_session_younger_than_the_permit_sends_nothing,
-    a_frozen_server_ends_unknown_and_the_session_is_dropped,
-    a_fence_sent_to_a_frozen_server_lands_when_it_thaws,
-    a_session_cut_after_a_pause_is_opened_again,
-    a_missing_grant_is_refused_in_the_servers_words,
-    a_silent_source_does_not_hold_a_stop_beyond_its_deadline,
+    a_step_on_a_frozen_server_has_an_unknown_outcome_and_drops_the_session,
+    a_fence_sent_to_a_frozen_server_takes_effect_when_it_thaws,
+    a_prepared_session_is_reopened_after_it_is_dropped_or_killed,
+    a_missing_grant_is_refused_with_the_servers_message,
+    a_silent_source_does_not_delay_a_stop_beyond_its_deadline,
 }
 
 async fn another_server_under_that_address_is_refused(install: Install) {
@@ -37,20 +38,21 @@ async fn an_expired_permit_sends_nothing(install: Install) {
     let executor = executor(1);
     let target = server.target().await;
     for _ in 0..2 {
-        // Confirmed behind the session that is there the second time: nothing speaks against it but its time.
+        // In the second round the permit is newer than the open session, so its expiry is the only reason to
+        // refuse it.
         let expired = Permit { expires: Instant::now(), ..permit() };
         let step = Step::new(target.clone(), Action::Fence);
         let end = executor.run(&expired, &step, PATIENCE).await;
         let why = end.to_string();
         assert!(matches!(end, StepEnd::Refused { .. }) && why.contains("expired"), "{end}");
-        // The second time over a session that is there.
+        // Leaves a session open for the second round.
         done(run(&executor, &target, Action::ReadFacts).await);
     }
     assert!(server.facts().await.writable());
 }
 
-/// A leader that was stopped in the middle of a recovery goes on where it stood, with a permit that has time left, while
-/// others may have taken over.
+/// A leader that stalls during a recovery resumes with a permit that has not expired, although another node
+/// may have taken over in the meantime.
 async fn a_permit_from_before_a_pause_sends_nothing(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
@@ -60,7 +62,8 @@ async fn a_permit_from_before_a_pause_sends_nothing(install: Install) {
     let before = permit();
     let step = Step::new(target.clone(), Action::Fence);
     for open in [false, true] {
-        // What is confirmed after the pause allows reading, and leaves a session open for the second time.
+        // Signals a stall. A permit issued afterwards is valid, so the read below works and leaves a session
+        // open for the second round.
         pulse.beat(true);
         let end = executor.run(&before, &step, PATIENCE).await;
         let why = end.to_string();
@@ -71,7 +74,8 @@ async fn a_permit_from_before_a_pause_sends_nothing(install: Install) {
         done(run(&executor, &target, Action::ReadFacts).await);
     }
     assert!(server.facts().await.writable());
-    // The loop that notices pauses has not come to its turn yet: the time since its last beat tells.
+    // The stall detector has not run yet, so the stall must be inferred from the time since its last
+    // heartbeat.
     pulse.beat(false);
     tokio::time::sleep(Duration::from_millis(300)).await;
     let end = run_within(&executor, &step, PATIENCE).await;
@@ -79,17 +83,18 @@ async fn a_permit_from_before_a_pause_sends_nothing(install: Install) {
     assert!(server.facts().await.writable());
 }
 
-/// What a leader confirmed says nothing of a session that it opens later: its successor may have seen its sessions gone.
+/// A permit does not cover a session that is opened later, because the next leader may already have verified
+/// that this node has no sessions on the server.
 async fn a_session_younger_than_the_permit_sends_nothing(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let step = Step::new(server.target().await, Action::Fence);
     let before = permit();
     let end = executor.run(&before, &step, PATIENCE).await;
-    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("no session")), "{end}");
+    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("no open session")), "{end}");
     executor.open(&step.target, PATIENCE).await.expect("a session");
     let end = executor.run(&before, &step, PATIENCE).await;
-    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("younger")), "{end}");
+    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("opened after the permit")), "{end}");
     assert!(server.facts().await.writable());
     done(executor.run(&permit(), &step, PATIENCE).await);
     assert!(!server.facts().await.writable());
@@ -104,12 +109,13 @@ async fn a_frozen_server_ends_unknown_and_the_session_is_dropped(install: Instal
     let step = Step::new(target.clone(), Action::MakeReadOnly { lock_wait_s: 1 });
     let end = run_within(&executor, &step, Duration::from_millis(300)).await;
     assert!(matches!(end, StepEnd::Unknown { .. }), "{end}");
-    // No session is left, and a new one cannot be had: nothing is sent.
+    // The session was dropped and a new one cannot be opened, so nothing is sent.
     let end = run_within(&executor, &step, Duration::from_millis(300)).await;
     assert!(matches!(end, StepEnd::Refused { .. }), "{end}");
     let thawed = Instant::now();
     server.thaw();
-    // What was sent before lands now or never; the next step ends the old session first and reads anew.
+    // The earlier statement takes effect now or never: the next step kills the old session first and reads
+    // the state again.
     let report = done(run(&executor, &target, make_writable(install.flavor)).await);
     eprintln!("{}", report.note);
     assert!(since(&executor, &target).await >= thawed);
@@ -127,8 +133,8 @@ async fn a_fence_sent_to_a_frozen_server_lands_when_it_thaws(install: Install) {
     let thawed = Instant::now();
     server.thaw();
     assert!(matches!(end, StepEnd::Unknown { .. }), "{end}");
-    server.until("it has landed", "SELECT @@GLOBAL.read_only", |on| on == Some("1")).await;
-    // What counts is the next fence, over a new session, after the old one is gone.
+    server.until("the fence has taken effect", "SELECT @@GLOBAL.read_only", |on| on == Some("1")).await;
+    // Only the next fence is conclusive. It runs in a new session, after the old one is gone.
     let report = done(run(&executor, &target, Action::Fence).await);
     assert!(since(&executor, &target).await >= thawed);
     assert!(!report.facts.expect("facts").writable());
@@ -139,16 +145,16 @@ async fn a_session_cut_after_a_pause_is_opened_again(install: Install) {
     let executor = executor(1);
     let target = server.target().await;
     executor.prepare(&target);
-    let marked = "SELECT IS_USED_LOCK('quorate/exec/live/1')";
-    server.until("a session is kept", marked, |id| id.is_some()).await;
-    let first = server.value(marked).await;
+    let lock_holder = "SELECT IS_USED_LOCK('quorate/exec/live/1')";
+    server.until("a session is open", lock_holder, |id| id.is_some()).await;
+    let first = server.value(lock_holder).await;
     executor.drop_all();
-    server.until("another is kept", marked, |id| id.is_some() && id != first.as_deref()).await;
-    let second = server.value(marked).await.expect("a session");
+    server.until("a second session is open", lock_holder, |id| id.is_some() && id != first.as_deref()).await;
+    let second = server.value(lock_holder).await.expect("a session");
     server.sql(&format!("KILL {second}")).await;
-    server.until("a third", marked, |id| id.is_some_and(|id| id != second)).await;
+    server.until("a third session is open", lock_holder, |id| id.is_some_and(|id| id != second)).await;
     executor.forget(&target.server);
-    server.until("none is kept", marked, |id| id.is_none()).await;
+    server.until("no session is open", lock_holder, |id| id.is_none()).await;
 }
 
 async fn a_missing_grant_is_refused_in_the_servers_words(install: Install) {
@@ -177,14 +183,14 @@ async fn a_silent_source_does_not_hold_a_stop_beyond_its_deadline(install: Insta
     let end = run_within(&executor, &stop, PATIENCE).await;
     primary.thaw();
     assert!(end.is_done(), "{end}");
-    // A receiver that tries to reach a host that accepts and never greets.
-    let hole = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a listener");
-    let port = hole.local_addr().expect("an address").port();
+    // Now the IO thread connects to a host that accepts the connection but never sends a greeting.
+    let black_hole = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a listener");
+    let port = black_hole.local_addr().expect("an address").port();
     let mut options = primary.as_source();
     options.source.port = port;
     let point = Action::Point { channel: channel(), options, semi_sync_replica: None, wait: false };
     done(run(&executor, &target, point).await);
-    let _held = hole.accept().await.expect("the receiver connects");
+    let _held = black_hole.accept().await.expect("the receiver connects");
     let end = run_within(&executor, &stop, Duration::from_millis(400)).await;
     eprintln!("{end}");
     assert!(matches!(end, StepEnd::Unknown { .. } | StepEnd::Done(_)), "{end}");

@@ -1,4 +1,4 @@
-//! Servers whose defaults for new sessions are not what our statements were written for.
+//! Tests servers with unusual defaults for new sessions, which Quorate's statements must not depend on.
 
 use super::*;
 
@@ -6,7 +6,7 @@ on_both! {
     a_promotion_does_not_depend_on_the_defaults_of_sessions,
 }
 
-/// What people set server-wide, all at once.
+/// Returns unusual global settings that operators use. The test applies all of them together.
 fn odd_defaults(flavor: Flavor) -> Vec<&'static str> {
     let mut all = vec![
         "autocommit=0",
@@ -34,7 +34,7 @@ async fn a_promotion_does_not_depend_on_the_defaults_of_sessions(install: Instal
     let (primary, replica) = pair(&install).await;
     let until = primary.facts().await.executed;
     for server in [&primary, &replica] {
-        // One statement, since the next login is under its rule already.
+        // A single statement is needed, because the next login would already be subject to these settings.
         let all: Vec<String> =
             odd_defaults(install.flavor).into_iter().map(|setting| format!("GLOBAL {setting}")).collect();
         server.sql(&format!("SET {}", all.join(", "))).await;
@@ -48,9 +48,9 @@ async fn a_promotion_does_not_depend_on_the_defaults_of_sessions(install: Instal
         done(written);
         let committed =
             replica.value("SELECT primary_epoch FROM quorate.verified_write WHERE recovery='r1'").await;
-        assert_eq!(committed, Some(epoch.to_string()), "the proof is not committed");
+        assert_eq!(committed, Some(epoch.to_string()), "the test write was not committed");
     }
-    // An open transaction of this session would refuse it (1192).
+    // This would fail with error 1192 if the executor's session had left a transaction open.
     done(run(&executor, &target, Action::MakeReadOnly { lock_wait_s: 1 }).await);
     let reading = replica.reading().await;
     assert!(reading.lacking.is_empty() && reading.facts.replicas.is_some(), "{:?}", reading.lacking);

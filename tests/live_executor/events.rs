@@ -1,4 +1,4 @@
-//! Scheduled events at a change of roles: where they run, and in which binlog that stands.
+//! Tests how scheduled events are disabled and enabled when a server changes its role.
 
 use quorate::{
     model::access::{Access, Login},
@@ -9,7 +9,7 @@ use quorate::{
 use super::*;
 
 on_both! {
-    events_stop_with_a_fence_and_wake_with_the_server,
+    a_fence_disables_events_and_unfencing_enables_them,
     an_event_is_enabled_only_if_it_ran_on_the_old_primary,
 }
 
@@ -37,7 +37,7 @@ async fn grant(server: &Server, flavor: Flavor) {
     server.sql(&format!("GRANT {privileges} ON *.* TO '{}'@'%'", account().user)).await;
 }
 
-/// Root's, whom no `read_only` of MariaDB's binds.
+/// The event's definer is an administrator, which MariaDB's `read_only` does not restrict.
 async fn events_stop_with_a_fence_and_wake_with_the_server(install: Install) {
     let server = with_scheduler(&install, 1).await;
     grant(&server, install.flavor).await;
@@ -46,16 +46,22 @@ async fn events_stop_with_a_fence_and_wake_with_the_server(install: Install) {
     server.until("the event runs", RUN, |n| n.is_some_and(|n| n != "0")).await;
     for fence in [Action::MakeReadOnly { lock_wait_s: 5 }, Action::Fence] {
         let report = done(run(&executor, &target, fence).await);
-        let closed = report.facts.expect("facts").executed;
-        // Two rounds of the event: that nothing comes has no sign to wait for.
+        let executed_at_fence = report.facts.expect("facts").executed;
+        // Sleep for two periods of the event, because the absence of a write cannot be polled for.
         tokio::time::sleep(Duration::from_millis(2_500)).await;
-        assert_eq!(server.facts().await.executed, closed, "something was written behind the fence");
+        assert_eq!(
+            server.facts().await.executed,
+            executed_at_fence,
+            "a transaction was written after the fence"
+        );
         if install.flavor == Flavor::MariaDb {
-            assert!(report.note.contains("run here no more: app.tick"), "{}", report.note);
-            server.until("it sleeps", STATUS, |status| status == Some("SLAVESIDE_DISABLED")).await;
+            assert!(report.note.contains("disabled scheduled events: app.tick"), "{}", report.note);
+            server
+                .until("the event is disabled", STATUS, |status| status == Some("SLAVESIDE_DISABLED"))
+                .await;
         }
         done(run(&executor, &target, unfence(install.flavor, None)).await);
-        server.until("it runs again", STATUS, |status| status == Some("ENABLED")).await;
+        server.until("the event is enabled again", STATUS, |status| status == Some("ENABLED")).await;
     }
 }
 
@@ -64,14 +70,15 @@ async fn an_event_is_enabled_only_if_it_ran_on_the_old_primary(install: Install)
     replica.follow(&primary).await;
     grant(&primary, install.flavor).await;
     primary.sql(TICK).await;
-    let asleep = |status: Option<&str>| status.is_some_and(|status| status.ends_with("SIDE_DISABLED"));
-    replica.until("it came", STATUS, asleep).await;
+    let disabled_on_replica =
+        |status: Option<&str>| status.is_some_and(|status| status.ends_with("SIDE_DISABLED"));
+    replica.until("the event is replicated", STATUS, disabled_on_replica).await;
     let (executor, target) = (executor(1), replica.target().await);
     done(run(&executor, &target, Action::StopReceiver { channel: channel() }).await);
     done(run(&executor, &target, make_writable(install.flavor)).await);
     let report = done(run(&executor, &target, Action::EnableEvents { events: vec![] }).await);
     assert!(report.note.contains("not known: app.tick (not seen"), "{}", report.note);
-    // As read on the old primary at the end of a switchover.
+    // The event as it would be read from the old primary at the end of a switchover.
     let tick = ScheduledEvent { database: "app".into(), name: "tick".into(), ..ScheduledEvent::default() };
     for again in [false, true] {
         let report = done(run(&executor, &target, Action::EnableEvents { events: vec![tick.clone()] }).await);
@@ -82,7 +89,7 @@ async fn an_event_is_enabled_only_if_it_ran_on_the_old_primary(install: Install)
             report.note
         );
     }
-    replica.until("it is enabled", STATUS, |status| status == Some("ENABLED")).await;
+    replica.until("the event is enabled", STATUS, |status| status == Some("ENABLED")).await;
 }
 
 async fn events_that_the_account_may_not_stop_are_told(install: Install) {

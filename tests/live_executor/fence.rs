@@ -1,23 +1,25 @@
-//! Fences: simple, blocked by commits that wait for an acknowledgement, by a table lock, by a long statement.
+//! Tests fences, including those that are blocked by a table lock or by commits that wait for a semi-sync
+//! acknowledgement.
 
 use mysql_async::prelude::Queryable;
 
 use super::*;
 
 on_both! {
-    a_commit_that_waits_for_an_ack_is_cut_off_without_one,
+    a_fence_disconnects_waiting_commits_without_acknowledging_them,
     a_candidate_that_lost_what_it_must_hold_takes_no_writes,
     a_fence_kills_what_blocks_it,
-    a_polite_switch_gives_up_and_leaves_the_server_writable,
-    an_old_primary_that_lost_its_own_is_opened_by_hand_only,
+    make_read_only_gives_up_on_a_lock_and_leaves_the_server_writable,
+    an_old_primary_that_lost_transactions_must_be_made_writable_manually,
     semi_sync_is_switched_on_and_not_off_under_waiting_commits,
 }
 
-/// A client whose commit waits: its answer, when one comes.
+/// Starts a client whose commit will wait for a semi-sync acknowledgement. The task returns the commit's
+/// result.
 fn waiting_client(server: &Server) -> tokio::task::JoinHandle<Result<(), mysql_async::Error>> {
-    let opened = server.app_opts();
+    let opts = server.app_opts();
     tokio::spawn(async move {
-        let mut conn = mysql_async::Conn::new(opened).await?;
+        let mut conn = mysql_async::Conn::new(opts).await?;
         conn.query_drop("INSERT INTO app.t (v) VALUES (77)").await
     })
 }
@@ -49,7 +51,7 @@ async fn a_commit_that_waits_for_an_ack_is_cut_off_without_one(install: Install)
     let clients = [waiting_client(&server), waiting_client(&server)];
     let admin = server.root().await;
     server.until("a commit waits", wait_sessions(install.flavor), |n| n.is_some_and(|n| n != "0")).await;
-    // MySQL counts the first of a group only: the others queue behind it.
+    // MySQL counts only the first commit of a commit group as waiting. The others queue behind it.
     let busy = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='app' AND COMMAND='Query'";
     server.until("both commits wait", busy, |n| n == Some("2")).await;
     for again in [false, true] {
@@ -62,7 +64,7 @@ async fn a_commit_that_waits_for_an_ack_is_cut_off_without_one(install: Install)
         let answer = client.await.expect("the client's task");
         assert!(answer.is_err(), "a write that no replica has was acknowledged");
     }
-    // And back.
+    // Unfencing makes the server writable again, with semi-sync on.
     for _ in 0..2 {
         let report = done(run(&executor, &target, unfence(install.flavor, Some(1))).await);
         let facts = report.facts.expect("facts");
@@ -81,7 +83,7 @@ async fn a_fence_kills_what_blocks_it(install: Install) {
     assert!(!report.facts.expect("facts").writable());
     assert!(
         holder.query_drop("INSERT INTO app.t (v) VALUES (1)").await.is_err(),
-        "the holder was not cut off"
+        "the lock holder was not disconnected"
     );
 }
 
@@ -95,7 +97,7 @@ async fn a_polite_switch_gives_up_and_leaves_the_server_writable(install: Instal
     eprintln!("{end}");
     assert!(matches!(end, StepEnd::Refused { .. }), "{end}");
     assert!(server.facts().await.writable());
-    holder.query_drop("INSERT INTO app.t (v) VALUES (1)").await.expect("the holder was left alone");
+    holder.query_drop("INSERT INTO app.t (v) VALUES (1)").await.expect("the lock holder is still connected");
     holder.query_drop("UNLOCK TABLES").await.expect("unlock");
     for _ in 0..2 {
         let report = done(run(&executor, &target, Action::MakeReadOnly { lock_wait_s: 1 }).await);
@@ -103,7 +105,7 @@ async fn a_polite_switch_gives_up_and_leaves_the_server_writable(install: Instal
     }
 }
 
-/// More than this server ever wrote.
+/// Returns a GTID set with more transactions than this server has written.
 fn more(target: &Target) -> GtidSet {
     let text = match &target.identity.server_uuid {
         Some(uuid) => format!("{uuid}:1-1000000"),
@@ -119,7 +121,10 @@ async fn a_candidate_that_lost_what_it_must_hold_takes_no_writes(install: Instal
     done(run(&executor, &target, Action::Fence).await);
     for _ in 0..2 {
         let end = run(&executor, &target, Action::MakeWritable { must_hold: more(&target) }).await;
-        assert!(matches!(&end, StepEnd::Refused { why } if why.contains("it lacks")), "{end}");
+        assert!(
+            matches!(&end, StepEnd::Refused { why } if why.contains("has lost the required transactions")),
+            "{end}"
+        );
         assert!(!server.facts().await.writable());
     }
     let must_hold = server.facts().await.executed;
@@ -140,9 +145,17 @@ async fn an_old_primary_that_lost_its_own_is_opened_by_hand_only(install: Instal
     let must_hold = more(&target);
     let unfence = || Action::Unfence { semi_sync_acks: None, must_hold: must_hold.clone() };
     let end = run(&executor, &target, unfence()).await;
-    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("it lacks")), "{end}");
+    assert!(
+        matches!(&end, StepEnd::Refused { why } if why.contains("has lost the required transactions")),
+        "{end}"
+    );
     assert!(!server.facts().await.writable());
-    server.root().await.query_drop("SET GLOBAL read_only=OFF").await.expect("a person opens it");
+    server
+        .root()
+        .await
+        .query_drop("SET GLOBAL read_only=OFF")
+        .await
+        .expect("an operator makes the server writable");
     assert!(done(run(&executor, &target, unfence()).await).facts.expect("facts").writable());
 }
 
