@@ -41,8 +41,13 @@ const KEEPALIVE_EVERY: Duration = Duration::from_secs(20);
 /// A connection is closed if a ping gets no response within this time.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The services that are reported as healthy only while there is a leader.
-const NEEDS_LEADER: [&str; 4] =
-    ["quorate.v1.Recovery", "quorate.v1.Operations", "quorate.v1.Policy", "quorate.v1.Topology"];
+const NEEDS_LEADER: [&str; 5] = [
+    "quorate.v1.Arrange",
+    "quorate.v1.Recovery",
+    "quorate.v1.Operations",
+    "quorate.v1.Policy",
+    "quorate.v1.Topology",
+];
 /// The services that any node can serve without a leader.
 const ALONE: [&str; 3] = ["", "quorate.v1.Events", "quorate.v1.Nodes"];
 
