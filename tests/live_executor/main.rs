@@ -1,6 +1,7 @@
-//! Each action of the executor on real servers of both flavours: facts and orders, never durations.
+//! Runs each executor action on real MySQL and MariaDB servers. The tests assert states and ordering, never
+//! durations.
 
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so
+#![allow(clippy::unwrap_used)] // tests fail by panicking
 
 #[path = "../cli_daemon/certificates.rs"]
 #[allow(dead_code)]
@@ -21,7 +22,7 @@ use quorate::{
 };
 use tokio::time::Instant;
 
-/// Makes a test of each scenario for each flavour.
+/// Generates a MySQL test and a MariaDB test for each listed function.
 macro_rules! on_both {
     ($($name:ident),* $(,)?) => {
         mod mysql {
@@ -46,7 +47,7 @@ mod tls;
 
 async fn scenario<F: Future<Output = ()>>(flavor: Flavor, run: impl FnOnce(Install) -> F) {
     let Some(install) = Install::find(flavor) else { return };
-    let _turn = one_at_a_time().await;
+    let _guard = one_at_a_time().await;
     run(install).await;
 }
 
@@ -61,7 +62,7 @@ fn options(node: u64) -> ExecutorOptions {
         account: account(),
         replication: replication(),
         channels: Channels::default(),
-        // Of the others it has not heard yet.
+        // This node does not know the other nodes yet.
         nodes: vec![1],
     }
 }
@@ -70,7 +71,7 @@ fn permit() -> Permit {
     Permit::new("r1", 7, 1, Instant::now(), 4 * PATIENCE)
 }
 
-/// As a leader does: a session first, and then the permit.
+/// Runs a step the way a leader does: opens the session first and issues the permit afterwards.
 async fn run_within(executor: &Executor, step: &Step, deadline: Duration) -> StepEnd {
     match executor.open(&step.target, deadline).await {
         Ok(_) => executor.run(&permit(), step, deadline).await,
@@ -78,7 +79,7 @@ async fn run_within(executor: &Executor, step: &Step, deadline: Duration) -> Ste
     }
 }
 
-/// Since when there is a session.
+/// Returns when the executor's session to `target` was opened, opening one if necessary.
 async fn since(executor: &Executor, target: &Target) -> Instant {
     executor.open(target, PATIENCE).await.expect("a session")
 }
@@ -86,7 +87,7 @@ async fn since(executor: &Executor, target: &Target) -> Instant {
 async fn run(executor: &Executor, target: &Target, action: Action) -> StepEnd {
     let step = Step::new(target.clone(), action);
     let end = run_within(executor, &step, PATIENCE).await;
-    assert!(!format!("{end:?} {end}").contains("canary"), "a secret in the end of a step");
+    assert!(!format!("{end:?} {end}").contains("canary"), "the step's result contains a secret");
     end
 }
 
@@ -105,12 +106,12 @@ async fn pair(install: &Install) -> (Server, Server) {
     (primary, replica)
 }
 
-/// Of a server that lost nothing.
+/// Returns a `MakeWritable` action that requires no particular transactions.
 fn make_writable(flavor: Flavor) -> Action {
     Action::MakeWritable { must_hold: GtidSet::empty(flavor) }
 }
 
-/// Of a server that lost nothing.
+/// Returns an `Unfence` action that requires no particular transactions.
 fn unfence(flavor: Flavor, semi_sync_acks: Option<u32>) -> Action {
     Action::Unfence { semi_sync_acks, must_hold: GtidSet::empty(flavor) }
 }
@@ -156,7 +157,7 @@ async fn a_replica_is_revoked_drained_detached_and_made_writable(install: Instal
     for epoch in [2, 2] {
         done(run(&executor, &target, Action::VerifyWrite { recovery: "r1".into(), epoch }).await);
     }
-    // The old one comes back and is pointed at the new one.
+    // The old primary restarts and is pointed at the new one.
     primary.boot().await;
     let old = primary.target().await;
     for _ in 0..2 {
@@ -170,7 +171,9 @@ async fn a_replica_is_revoked_drained_detached_and_made_writable(install: Instal
         assert!(facts.read_only && facts.channels[0].receiver == Receiver::Running);
     }
     primary
-        .until("the proof arrives", "SELECT COUNT(*) FROM quorate.verified_write", |n| n == Some("1"))
+        .until("the test write is replicated", "SELECT COUNT(*) FROM quorate.verified_write", |n| {
+            n == Some("1")
+        })
         .await;
     for _ in 0..2 {
         let report = done(run(&executor, &target, Action::Fence).await);

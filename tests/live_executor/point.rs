@@ -1,4 +1,5 @@
-//! Pointing: named channels, fenced servers that come back, sources that do not let one in.
+//! Tests the `Point` action with named channels, fenced servers and sources that reject the replication
+//! account.
 
 use super::*;
 use quorate::{
@@ -8,9 +9,9 @@ use quorate::{
 
 on_both! {
     a_named_channel_is_used_under_its_name,
-    a_fenced_server_is_pointed_and_seen_again,
-    a_source_that_lets_nobody_in_is_unknown_and_mended_by_the_next_try,
-    what_a_server_wrote_itself_and_lost_is_never_sent_to_it,
+    a_fenced_server_becomes_a_read_only_replica,
+    a_rejected_login_gives_an_unknown_outcome_and_a_retry_fixes_it,
+    a_server_never_gets_back_its_own_lost_transactions,
 }
 
 async fn a_named_channel_is_used_under_its_name(install: Install) {
@@ -73,14 +74,14 @@ async fn a_fenced_server_is_pointed_and_seen_again(install: Install) {
     let mut client = primary.app().await;
     assert!(
         client.query_drop("INSERT INTO app.t (v) VALUES (1)").await.is_err(),
-        "clients write to a replica"
+        "a client could write to a replica"
     );
 }
 
 async fn a_source_that_lets_nobody_in_is_unknown_and_mended_by_the_next_try(install: Install) {
     let source = Server::start(&install, 1, &[]).await;
     let replica = Server::start(&install, 2, &[]).await;
-    let odd = r#"canary'; \ " -- ü"#;
+    let special_password = r#"canary'; \ " -- ü"#;
     source.sql(r#"CREATE USER odd@'%' IDENTIFIED BY 'canary\'; \\ " -- ü'"#).await;
     source.sql("GRANT REPLICATION SLAVE ON *.* TO odd@'%'").await;
     let options = |password: &str| ExecutorOptions {
@@ -104,18 +105,19 @@ async fn a_source_that_lets_nobody_in_is_unknown_and_mended_by_the_next_try(inst
     eprintln!("{end}");
     assert!(matches!(end, StepEnd::Unknown { .. }), "{end}");
     assert!(!end.to_string().contains("canary"), "{end}");
-    let right = Executor::new(options(odd));
+    let right = Executor::new(options(special_password));
     let report = done(run_within(&right, &step, PATIENCE).await);
     assert_eq!(report.facts.expect("facts").channels[0].receiver, Receiver::Running);
 }
 
-/// What the quarantine of a returned primary, and `ReplicaLostItsOwn`, rest on.
+/// The quarantine of a returning primary and the problem `ReplicaLostItsOwn` both rely on this server
+/// behaviour.
 async fn what_a_server_wrote_itself_and_lost_is_never_sent_to_it(install: Install) {
     let (old, new) = pair(&install).await;
     for v in 1..=3 {
         old.sql(&format!("INSERT INTO app.t (v) VALUES ({v})")).await;
     }
-    new.until("its rows", "SELECT COUNT(*) FROM app.t", |n| n == Some("3")).await;
+    new.until("the rows are replicated", "SELECT COUNT(*) FROM app.t", |n| n == Some("3")).await;
     let written = old.facts().await.executed;
     let executor = executor(1);
     let promoted = new.target().await;
@@ -123,7 +125,7 @@ async fn what_a_server_wrote_itself_and_lost_is_never_sent_to_it(install: Instal
     done(run(&executor, &promoted, detach).await);
     done(run(&executor, &promoted, make_writable(install.flavor)).await);
     let returned = old.target().await;
-    // As after a power failure: neither binlog nor table knows of the last one.
+    // Simulates a power failure: the last transaction disappears from both the binlog and the table.
     let (kept, lose) = match install.flavor {
         Flavor::MySql => {
             let kept = format!("{}:1-2", returned.identity.server_uuid.as_deref().expect("MySQL has one"));
@@ -147,11 +149,11 @@ async fn what_a_server_wrote_itself_and_lost_is_never_sent_to_it(install: Instal
     let source = new.facts().await.executed;
     assert_eq!(facts.channels[0].receiver, Receiver::Running);
     assert!(facts.channels[0].applier_running && facts.channels[0].applier_error.is_none());
-    assert!(facts.executed.contains(&source.written_by(&promoted.identity)), "it has caught up");
+    assert!(facts.executed.contains(&source.written_by(&promoted.identity)), "the old primary has caught up");
     assert_eq!(
         facts.executed.lost_of_its_own(&returned.identity, &source),
         written.subtract(&kept),
-        "it was sent what it wrote itself"
+        "the old primary got its own lost transaction back"
     );
     assert_eq!(old.value("SELECT COUNT(*) FROM app.t").await.as_deref(), Some("3"));
     assert_eq!(new.value("SELECT COUNT(*) FROM app.t").await.as_deref(), Some("4"));

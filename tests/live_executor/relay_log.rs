@@ -1,4 +1,4 @@
-//! What was received is never lost by a step of ours.
+//! Checks that no executor step loses transactions that a replica has received but not yet applied.
 
 use mysql_async::prelude::Queryable;
 
@@ -6,20 +6,21 @@ use super::*;
 use quorate::model::{facts::ServerFacts, gtid::GtidSet};
 
 on_both! {
-    the_sets_are_read_after_the_stop,
-    a_witness_is_restarted_and_loses_nothing,
-    no_receiver_is_restarted_beside_a_stopped_applier,
-    received_transactions_survive_revocation_with_a_stopped_applier,
+    gtid_sets_are_read_after_the_receiver_has_stopped,
+    restarting_a_canary_replicas_receiver_loses_nothing,
+    the_receiver_is_not_restarted_while_the_applier_is_stopped,
+    stopping_the_receiver_keeps_the_relay_log_of_a_stopped_applier,
     a_detach_refuses_while_relay_log_is_not_applied,
     a_stopped_pair_of_threads_is_not_started_over_unapplied_relay_log,
-    a_drain_ends_unknown_in_time_and_refused_by_an_error,
+    catching_up_is_unknown_after_a_timeout_and_refused_after_an_error,
     pointing_elsewhere_applies_what_was_received_first,
-    pointing_elsewhere_keeps_what_a_slow_applier_has_before_it,
-    pointing_stops_no_receiver_beside_an_applier_that_stops_again,
-    a_position_judged_while_the_applier_worked_fetches_nothing_again,
+    pointing_elsewhere_keeps_the_backlog_of_a_slow_applier,
+    pointing_keeps_the_receiver_running_if_the_applier_fails_again,
+    pointing_with_an_outdated_position_fetches_nothing_twice,
 }
 
-/// A replica that has received `rows` rows more than it has applied, and its dead source's facts.
+/// Returns a killed primary, its replica with `rows` received but unapplied rows, and the primary's last
+/// facts.
 async fn with_unapplied(install: &Install, rows: u32) -> (Server, Server, ServerFacts) {
     let (mut primary, replica) = pair(install).await;
     primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
@@ -73,10 +74,13 @@ async fn the_sets_are_read_after_the_stop(install: Install) {
     replica.until("rows flow", "SELECT COUNT(*) FROM app.t", |n| n.is_some_and(|n| n != "0")).await;
     for _ in 0..5 {
         let stop = Action::StopReceiver { channel: channel() };
-        let told = done(run(&executor, &target, stop).await).facts.expect("facts");
+        let reported = done(run(&executor, &target, stop).await).facts.expect("facts");
         let later = replica.facts().await;
-        assert_eq!(told.channels[0].receiver, Receiver::Stopped);
-        assert_eq!(told.channels[0].received, later.channels[0].received, "received after the stop was told");
+        assert_eq!(reported.channels[0].receiver, Receiver::Stopped);
+        assert_eq!(
+            reported.channels[0].received, later.channels[0].received,
+            "transactions were received after the stop was reported"
+        );
         for _ in 0..2 {
             done(run(&executor, &target, Action::StartReceiver { channel: channel() }).await);
         }
@@ -120,20 +124,20 @@ async fn a_stopped_pair_of_threads_is_not_started_over_unapplied_relay_log(insta
     let drained = run(&executor, &target, drain(&facts.executed)).await;
     eprintln!("{start}\n{drained}");
     match install.flavor {
-        // It applies what it has.
+        // MySQL applies the relay log.
         Flavor::MySql => assert!(start.is_done() && drained.is_done(), "{start} {drained}"),
         Flavor::MariaDb => {
             assert!(matches!(start, StepEnd::Refused { .. }) && matches!(drained, StepEnd::Refused { .. }));
         }
     }
-    assert!(replica.facts().await.in_hand().contains(&facts.executed), "a step lost what was received");
+    assert!(replica.facts().await.in_hand().contains(&facts.executed), "a step lost received transactions");
 }
 
 async fn a_drain_ends_unknown_in_time_and_refused_by_an_error(install: Install) {
     let (primary, replica) = pair(&install).await;
     let executor = executor(1);
     let target = replica.target().await;
-    // A row lock on the replica holds the applier up.
+    // A row lock on the replica blocks the applier.
     let mut holder = replica.root().await;
     primary.sql("INSERT INTO app.t (id, v) VALUES (100, 1)").await;
     replica.until("the row", "SELECT COUNT(*) FROM app.t", |n| n == Some("1")).await;
@@ -147,7 +151,7 @@ async fn a_drain_ends_unknown_in_time_and_refused_by_an_error(install: Install) 
     assert!(matches!(end, StepEnd::Unknown { .. }), "{end}");
     holder.query_drop("ROLLBACK").await.expect("rollback");
     done(run(&executor, &target, drain(&goal)).await);
-    // A row that is in the way stops the applier with an error.
+    // A conflicting row stops the applier with an error.
     let switch = match install.flavor {
         Flavor::MySql => "super_read_only",
         Flavor::MariaDb => "read_only",
@@ -163,7 +167,7 @@ async fn a_drain_ends_unknown_in_time_and_refused_by_an_error(install: Install) 
 
 async fn pointing_elsewhere_applies_what_was_received_first(install: Install) {
     let (_primary, replica, facts) = with_unapplied(&install, 3).await;
-    // The new source has the first row only: what the replica received is nowhere else.
+    // The new source does not have the unapplied transactions, so the relay log holds the only copy.
     let other = Server::start(&install, 3, &[]).await;
     let executor = executor(1);
     let target = replica.target().await;
@@ -181,7 +185,7 @@ async fn pointing_elsewhere_applies_what_was_received_first(install: Install) {
         "pointing lost what was received: {}",
         after.in_hand()
     );
-    replica.until("it is applied", "SELECT COUNT(*) FROM app.t", |n| n == Some("4")).await;
+    replica.until("the relay log is applied", "SELECT COUNT(*) FROM app.t", |n| n == Some("4")).await;
 }
 
 async fn pointing_elsewhere_keeps_what_a_slow_applier_has_before_it(install: Install) {
@@ -213,14 +217,14 @@ async fn pointing_elsewhere_keeps_what_a_slow_applier_has_before_it(install: Ins
     let end = run_within(&executor, &step, Duration::from_secs(2)).await;
     eprintln!("{end}");
     match install.flavor {
-        // The running applier keeps the relay log while the receiver is moved.
+        // MySQL keeps the relay log if the applier keeps running while the source is changed.
         Flavor::MySql => assert!(end.is_done(), "{end}"),
-        // Both threads would have to stop: not before all is applied.
+        // MariaDB must stop both threads, so the step waits until the relay log is applied.
         Flavor::MariaDb => assert!(matches!(end, StepEnd::Unknown { .. }), "{end}"),
     }
     assert!(replica.facts().await.in_hand().contains(&goal), "received transactions were lost");
     holder.query_drop("ROLLBACK").await.expect("rollback");
-    replica.until("all is applied", "SELECT SUM(v) FROM app.t", |n| n == Some("3")).await;
+    replica.until("the relay log is applied", "SELECT SUM(v) FROM app.t", |n| n == Some("3")).await;
     done(run_within(&executor, &step, PATIENCE).await);
     assert_eq!(replica.facts().await.channels[0].source, other.address());
 }
@@ -232,7 +236,8 @@ async fn a_witness_is_restarted_and_loses_nothing(install: Install) {
     primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
     replica.until("the row", "SELECT COUNT(*) FROM app.t", |n| n == Some("1")).await;
     let held = replica.facts().await.in_hand();
-    // Frozen, with the kernel still accepting for it: the receiver does not get in.
+    // The kernel still accepts connections for the frozen primary, but the receiver cannot complete its
+    // login.
     primary.freeze();
     let report = done(run(&executor, &target, Action::RestartReceiver { channel: channel() }).await);
     let facts = report.facts.expect("facts");
@@ -240,20 +245,20 @@ async fn a_witness_is_restarted_and_loses_nothing(install: Install) {
     assert!(facts.in_hand().contains(&held), "nothing received is lost");
     primary.thaw();
     primary.sql("INSERT INTO app.t (v) VALUES (2)").await;
-    replica.until("it receives again", "SELECT COUNT(*) FROM app.t", |n| n == Some("2")).await;
-    // Alive: it is back within a moment.
+    replica.until("the replica receives again", "SELECT COUNT(*) FROM app.t", |n| n == Some("2")).await;
+    // With a responsive primary, the receiver reconnects at once.
     done(run(&executor, &target, Action::RestartReceiver { channel: channel() }).await);
     primary.sql("INSERT INTO app.t (v) VALUES (3)").await;
-    replica.until("it receives again", "SELECT COUNT(*) FROM app.t", |n| n == Some("3")).await;
+    replica.until("the replica receives again", "SELECT COUNT(*) FROM app.t", |n| n == Some("3")).await;
 }
 
 async fn no_receiver_is_restarted_beside_a_stopped_applier(install: Install) {
-    let (_primary, replica, of_primary) = with_unapplied(&install, 3).await;
+    let (_primary, replica, primary_facts) = with_unapplied(&install, 3).await;
     let executor = executor(1);
     let target = replica.target().await;
     let end = run(&executor, &target, Action::RestartReceiver { channel: channel() }).await;
-    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("applier")), "{end}");
-    assert!(replica.facts().await.in_hand().contains(&of_primary.executed), "the relay log is whole");
+    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("SQL thread is not running")), "{end}");
+    assert!(replica.facts().await.in_hand().contains(&primary_facts.executed), "the relay log is intact");
 }
 
 async fn pointing_stops_no_receiver_beside_an_applier_that_stops_again(install: Install) {
@@ -284,20 +289,20 @@ async fn pointing_stops_no_receiver_beside_an_applier_that_stops_again(install: 
         wait: true,
     };
     let end = run(&executor, &target, point).await;
-    let whole = |facts: &ServerFacts| {
+    let is_intact = |facts: &ServerFacts| {
         facts.channels[0].receiver != Receiver::Stopped && facts.in_hand().contains(&goal)
     };
     match install.flavor {
         Flavor::MariaDb => {
             let after = replica.facts().await;
-            assert!(end.to_string().contains("the applier stopped"), "{end}");
-            assert!(whole(&after), "{end}: {}", after.in_hand());
+            assert!(end.to_string().contains("the SQL thread stopped"), "{end}");
+            assert!(is_intact(&after), "{end}: {}", after.in_hand());
         }
-        // Its worker fails a moment after the thread was started: it may be pointed by then, and is sent again what it had not
-        // applied.
+        // MySQL's applier worker fails shortly after the thread has started. The source may have been changed
+        // by then, and the replica fetches the unapplied transactions again.
         Flavor::MySql => {
             let began = Instant::now();
-            while !whole(&replica.facts().await) {
+            while !is_intact(&replica.facts().await) {
                 assert!(began.elapsed() < PATIENCE, "{end}: {}", replica.facts().await.in_hand());
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -309,17 +314,17 @@ async fn a_position_judged_while_the_applier_worked_fetches_nothing_again(instal
     let (primary, replica) = pair(&install).await;
     primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
     replica.until("the first row", "SELECT COUNT(*) FROM app.t", |n| n == Some("1")).await;
-    let judged = replica.facts().await.executed;
+    let outdated = replica.facts().await.executed;
     primary.sql("INSERT INTO app.t (v) VALUES (2), (3)").await;
     primary.sql("INSERT INTO app.t (v) VALUES (4)").await;
     replica.until("the next rows", "SELECT COUNT(*) FROM app.t", |n| n == Some("4")).await;
     let executor = executor(1);
     let target = replica.target().await;
     let mut options = primary.as_source();
-    // Another period than it has: or nothing would need doing.
+    // The heartbeat period must differ from the current one, or the step would have nothing to do.
     options.heartbeat_ms = 700;
     if install.flavor == Flavor::MariaDb {
-        options.gtid_slave_pos = Some(judged.position().to_string());
+        options.gtid_slave_pos = Some(outdated.position().to_string());
     }
     let point = Action::Point { channel: channel(), options, semi_sync_replica: None, wait: true };
     done(run(&executor, &target, point).await);
@@ -329,11 +334,11 @@ async fn a_position_judged_while_the_applier_worked_fetches_nothing_again(instal
     loop {
         let facts = replica.facts().await;
         let channel = &facts.channels[0];
-        assert_eq!(channel.applier_error, None, "it was sent again what it has");
+        assert_eq!(channel.applier_error, None, "the replica fetched transactions that it already has");
         if facts.executed.contains(&goal) {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "it does not follow: {channel:?}");
+        assert!(began.elapsed() < PATIENCE, "the replica does not catch up: {channel:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(replica.value("SELECT COUNT(*) FROM app.t").await.as_deref(), Some("5"));

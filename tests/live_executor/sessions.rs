@@ -1,4 +1,4 @@
-//! Sessions: blockers listed, writers killed, executors of other nodes found and ended.
+//! Tests listing blockers, killing writers, and killing the executor sessions of other nodes.
 
 use mysql_async::prelude::Queryable;
 use quorate::core::step::{Blocker, PREPARED_XA};
@@ -6,17 +6,18 @@ use quorate::core::step::{Blocker, PREPARED_XA};
 use super::*;
 
 on_both! {
-    executor_sessions_of_other_nodes_are_ended,
+    executor_sessions_of_other_nodes_are_killed,
     a_receiver_that_was_started_is_not_stopped_by_another_node,
     a_receiver_that_was_stopped_is_not_started_by_another_node,
-    a_session_left_behind_by_this_node_is_ended_first,
-    a_session_that_took_its_mark_behind_the_permit_is_not_covered_by_it,
+    a_stale_session_of_this_node_is_killed_first,
+    a_permit_does_not_cover_a_session_that_took_its_lock_later,
     blockers_are_listed_and_writers_killed,
-    a_scheduled_event_at_work_is_a_writer,
+    a_running_scheduled_event_is_listed_as_a_blocker,
     prepared_xa_transactions_are_named,
 }
 
-/// The applications and an operator hold every connection; the administrative port still lets the executor in.
+/// The executor can still connect through the administrative port when clients and operators hold all regular
+/// connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_server_is_entered_by_its_administrative_port() {
     scenario(Flavor::MySql, async |install| {
@@ -28,26 +29,28 @@ async fn a_full_server_is_entered_by_its_administrative_port() {
         let target = server.target().await;
         let executor = executor(1);
         executor.prepare(&target);
-        // Found in the background: the session moves there.
-        let marked = "SELECT IS_USED_LOCK('quorate/exec/live/1')";
+        // The executor finds the administrative port in the background and moves its session there.
+        let lock_holder = "SELECT IS_USED_LOCK('quorate/exec/live/1')";
         let mut root = server.root().await;
-        server.until("the mark is held", marked, |holder| holder.is_some()).await;
-        // Connections of before may still be ending: until not even the extra one for administrators is left.
+        server.until("the session lock is held", lock_holder, |holder| holder.is_some()).await;
+        // Earlier connections may still be closing, so keep connecting until even the one reserved for
+        // administrators is taken.
         let mut held = Vec::new();
         while server.try_connect(&user, &account().password.expose()).await.is_ok() {
             held.extend(mysql_async::Conn::new(server.app_opts()).await.ok());
             held.extend(server.try_root().await.ok());
         }
-        let holder: Option<u64> = root.query_first(marked).await.expect("the mark");
+        let holder: Option<u64> = root.query_first(lock_holder).await.expect("the session lock's holder");
         let holder = holder.expect("the executor's session");
         root.query_drop(format!("KILL {holder}")).await.expect("kill");
         let since = Instant::now();
         loop {
-            let now: Option<Option<u64>> = root.query_first(marked).await.expect("the mark");
+            let now: Option<Option<u64>> =
+                root.query_first(lock_holder).await.expect("the session lock's holder");
             if now.flatten().is_some_and(|now| now != holder) {
                 break;
             }
-            assert!(since.elapsed() < PATIENCE, "no other session of the executor came");
+            assert!(since.elapsed() < PATIENCE, "the executor did not open a new session");
         }
         done(run(&executor, &target, Action::ReadFacts).await);
     })
@@ -71,12 +74,14 @@ async fn executor_sessions_of_other_nodes_are_ended(install: Install) {
     }
     let report = done(run(&executor, &target, Action::KillPredecessors).await);
     assert_eq!(report.killed, 0);
-    // The predecessor finds its session gone before it sends anything, and opens another only for a step.
+    // The former leader notices that its session is gone before it sends anything, and opens a new one only
+    // for a step.
     done(run(&others[0], &target, Action::ReadFacts).await);
     assert!(since(&others[0], &target).await >= before);
 }
 
-/// Another node, which led before, is at it when this one stops the receiver: whatever that had sent, it stays stopped.
+/// A former leader keeps starting the receiver while this node stops it. The receiver must stay stopped
+/// regardless.
 async fn a_receiver_that_was_stopped_is_not_started_by_another_node(install: Install) {
     let (_primary, replica) = pair(&install).await;
     let target = replica.target().await;
@@ -86,44 +91,44 @@ async fn a_receiver_that_was_stopped_is_not_started_by_another_node(install: Ins
         executor.prepare(&target);
         let start = Step::new(target.clone(), Action::StartReceiver { channel: channel() });
         done(run(&other, &target, start.action.clone()).await);
-        // What it may was confirmed now, and is not confirmed again: it leads no more.
+        // The former leader gets one permit and cannot renew it, because it has lost the leadership.
         let permit = permit();
-        let at_it = tokio::spawn(async move {
+        let old_leader = tokio::spawn(async move {
             while let StepEnd::Done(_) = other.run(&permit, &start, PATIENCE).await {}
         });
         let report = done(run(&executor, &target, stop.clone()).await);
-        assert!(report.note.contains("ended 1 executor sessions of other nodes"), "{}", report.note);
-        at_it.await.expect("it is told that its session is gone");
+        assert!(report.note.contains("killed 1 executor session(s) of other nodes"), "{}", report.note);
+        old_leader.await.expect("the former leader notices that its session is gone");
         assert_eq!(replica.facts().await.channels[0].receiver, Receiver::Stopped, "{}", report.note);
-        // Once a term.
+        // Sessions of other nodes are killed only once per term.
         done(run(&super::executor(2), &target, Action::ReadFacts).await);
         let report = done(run(&executor, &target, stop.clone()).await);
-        assert!(!report.note.contains("sessions of other nodes"), "{}", report.note);
+        assert!(!report.note.contains("session(s) of other nodes"), "{}", report.note);
     }
 }
 
-/// A stop of another node, which leads no more, may still be under way when its replica is started, or pointed, again.
+/// A former leader may still be stopping the receiver when this node starts it or changes its source.
 async fn a_receiver_that_was_started_is_not_stopped_by_another_node(install: Install) {
     let (primary, replica) = pair(&install).await;
     let target = replica.target().await;
     let options = primary.as_source();
-    let again = [
+    let actions = [
         Action::StartReceiver { channel: channel() },
         Action::Point { channel: channel(), options, semi_sync_replica: None, wait: true },
     ];
-    for action in again {
+    for action in actions {
         let (executor, other) = (executor(1), executor(2));
         executor.prepare(&target);
         let stop = Step::new(target.clone(), Action::StopReceiver { channel: channel() });
         done(run(&other, &target, stop.action.clone()).await);
         let permit = permit();
-        let at_it =
+        let old_leader =
             tokio::spawn(
                 async move { while let StepEnd::Done(_) = other.run(&permit, &stop, PATIENCE).await {} },
             );
         let report = done(run(&executor, &target, action).await);
-        assert!(report.note.contains("ended 1 executor sessions of other nodes"), "{}", report.note);
-        at_it.await.expect("it is told that its session is gone");
+        assert!(report.note.contains("killed 1 executor session(s) of other nodes"), "{}", report.note);
+        old_leader.await.expect("the former leader notices that its session is gone");
         assert_ne!(replica.facts().await.channels[0].receiver, Receiver::Stopped, "{}", report.note);
     }
 }
@@ -133,35 +138,38 @@ async fn a_session_left_behind_by_this_node_is_ended_first(install: Install) {
     let target = server.target().await;
     let earlier = executor(1);
     done(run(&earlier, &target, Action::ReadFacts).await);
-    let marked = "SELECT IS_USED_LOCK('quorate/exec/live/1')";
-    let first = server.value(marked).await.expect("the earlier session");
+    let lock_holder = "SELECT IS_USED_LOCK('quorate/exec/live/1')";
+    let first = server.value(lock_holder).await.expect("the earlier session");
     let later = executor(1);
     done(run(&later, &target, make_writable(install.flavor)).await);
-    let second = server.value(marked).await.expect("the later session");
+    let second = server.value(lock_holder).await.expect("the later session");
     assert_ne!(first, second);
-    let there = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID={first}");
-    server.until("the earlier one is gone", &there, |n| n == Some("0")).await;
+    let old_session_count = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID={first}");
+    server.until("the earlier session is gone", &old_session_count, |n| n == Some("0")).await;
 }
 
-/// Found by the simulation (seed 3003285): a successor sees a node's sessions gone by their mark; one that was open already and
-/// took the mark behind that went on with a step that an earlier term allowed.
+/// A new leader checks the session locks to verify that a node has no sessions left. A session that was
+/// already open, but took its lock after that check, must not run a step that was permitted in the earlier
+/// term. Simulation seed 3003285 covers this case.
 async fn a_session_that_took_its_mark_behind_the_permit_is_not_covered_by_it(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let target = server.target().await;
     let earlier = executor(1);
     done(run(&earlier, &target, Action::ReadFacts).await);
-    let marked = "SELECT IS_USED_LOCK('quorate/exec/live/1')";
-    let first = server.value(marked).await.expect("the earlier session");
+    let lock_holder = "SELECT IS_USED_LOCK('quorate/exec/live/1')";
+    let first = server.value(lock_holder).await.expect("the earlier session");
     let later = executor(1);
     later.prepare(&target);
     let own = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate' AND COMMAND='Sleep'";
-    server.until("it is open", own, |n| n == Some("2")).await;
+    server.until("the later session is open", own, |n| n == Some("2")).await;
     let permit = permit();
     earlier.forget(&target.server);
-    server.until("it has the mark", marked, |now| now.is_some_and(|now| now != first)).await;
+    server
+        .until("the later session holds the lock", lock_holder, |now| now.is_some_and(|now| now != first))
+        .await;
     let step = Step::new(target.clone(), make_writable(install.flavor));
     let end = later.run(&permit, &step, PATIENCE).await;
-    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("younger than its permit")), "{end}");
+    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("opened after the permit")), "{end}");
     done(run(&later, &target, make_writable(install.flavor)).await);
 }
 
@@ -191,7 +199,7 @@ async fn blockers_are_listed_and_writers_killed(install: Install) {
             break report;
         }
         assert!(began.elapsed() < PATIENCE, "{report:?}");
-        // InnoDB renews its list of transactions only when nobody has read it for 100 ms.
+        // InnoDB refreshes its transaction list only if it has not been read for 100 ms.
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
     assert!(report.blockers.iter().all(|blocker| blocker.user == "app" && blocker.for_ms >= 900));
@@ -200,9 +208,9 @@ async fn blockers_are_listed_and_writers_killed(install: Install) {
     assert!(busy.await.expect("the task").is_err());
     assert!(open.query_drop("COMMIT").await.is_err());
     idle.query_drop("SELECT 1").await.expect("an idle client is left alone");
-    // An answer is with its client before the server shows the session at rest.
+    // A client can receive its response before the process list shows its session as idle.
     let awake = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='app' AND COMMAND<>'Sleep'";
-    server.until("the clients rest", awake, |n| n == Some("0")).await;
+    server.until("all clients are idle", awake, |n| n == Some("0")).await;
     let report = done(run(&executor, &target, list).await);
     assert_eq!(report.blockers, []);
     let report = done(run(&executor, &target, Action::KillWriters).await);
@@ -211,29 +219,30 @@ async fn blockers_are_listed_and_writers_killed(install: Install) {
     assert_eq!(held.is_err(), install.flavor == Flavor::MySql, "MariaDB does not show who holds tables");
 }
 
-/// Its worker has no client, and writes like one.
+/// An event's worker thread has no client connection, but it writes like a client.
 async fn a_scheduled_event_at_work_is_a_writer(install: Install) {
     let server = Server::start(&install, 1, &["--event-scheduler=ON"]).await;
     let (executor, target) = (executor(1), server.target().await);
     let body = "BEGIN START TRANSACTION; INSERT INTO app.t (v) VALUES (7); DO SLEEP(30); COMMIT; END";
     server.sql(&format!("CREATE EVENT app.nightly ON SCHEDULE AT CURRENT_TIMESTAMP DO {body}")).await;
-    let at_work = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'DO SLEEP%'";
-    server.until("the event is at work", at_work, |n| n == Some("1")).await;
+    let running_events = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'DO SLEEP%'";
+    server.until("the event is running", running_events, |n| n == Some("1")).await;
     let list = Action::ListBlockers { older_than_ms: 100 };
     listed(&executor, &target, &list, |blocker| blocker.kind == "transaction").await;
 }
 
-/// The first such blocker. InnoDB renews its list of transactions only when nobody has read it for 100 ms.
+/// Polls until a blocker matches `predicate`, and returns it. The polls are 200 ms apart, because InnoDB
+/// refreshes its transaction list only if it has not been read for 100 ms.
 async fn listed(
     executor: &Executor,
     target: &Target,
     list: &Action,
-    is: impl Fn(&Blocker) -> bool,
+    predicate: impl Fn(&Blocker) -> bool,
 ) -> Blocker {
     let began = Instant::now();
     loop {
         let report = done(run(executor, target, list.clone()).await);
-        if let Some(blocker) = report.blockers.iter().find(|blocker| is(blocker)) {
+        if let Some(blocker) = report.blockers.iter().find(|blocker| predicate(blocker)) {
             return blocker.clone();
         }
         assert!(began.elapsed() < PATIENCE, "{report:?}");
@@ -241,12 +250,12 @@ async fn listed(
     }
 }
 
-/// Whoever prepared it is gone, and so is the session: the transaction is not.
+/// A prepared XA transaction outlives the session that prepared it.
 async fn prepared_xa_transactions_are_named(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let target = server.target().await;
     let list = Action::ListBlockers { older_than_ms: 60_000 };
-    // Over a new session each time: a grant counts for those that come after it.
+    // Use a new session each time, because a grant only applies to sessions that are opened afterwards.
     let named = async || listed(&executor(1), &target, &list, |b| b.kind == PREPARED_XA).await.statement;
     assert_eq!(done(run(&executor(1), &target, list.clone()).await).blockers, []);
     let mut coordinator = server.root().await;
@@ -255,12 +264,12 @@ async fn prepared_xa_transactions_are_named(install: Install) {
     {
         coordinator.query_drop(sql).await.expect(sql);
     }
-    coordinator.disconnect().await.expect("it goes");
+    coordinator.disconnect().await.expect("the coordinator disconnects");
     if install.flavor == Flavor::MySql {
-        let told = named().await;
-        assert!(told.contains("1 prepared XA transaction (GRANT XA_RECOVER_ADMIN"), "{told}");
+        let description = named().await;
+        assert!(description.contains("1 prepared XA transaction (grant XA_RECOVER_ADMIN"), "{description}");
         server.sql(&format!("GRANT XA_RECOVER_ADMIN ON *.* TO '{}'@'%'", account().user)).await;
     }
-    let told = named().await;
-    assert!(told.contains("1 prepared XA transaction ('pay-7')"), "{told}");
+    let description = named().await;
+    assert!(description.contains("1 prepared XA transaction ('pay-7')"), "{description}");
 }

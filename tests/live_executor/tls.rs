@@ -1,4 +1,5 @@
-//! How channels are encrypted when a server is pointed: as the source offers, as the channel was, as is wished.
+//! Tests which TLS settings and account a replication channel gets when a server is pointed at a source, and
+//! the check for missing grants.
 
 use quorate::{
     model::replication_tls::ReplicationTls,
@@ -12,12 +13,12 @@ use super::{
 
 on_both! {
     a_new_channel_is_encrypted_where_the_source_offers_it,
-    a_server_that_was_promoted_gets_back_what_its_channel_had,
-    a_replica_keeps_its_account_where_ours_is_not_let_in,
-    what_is_missing_on_a_server_is_found,
+    a_former_primary_gets_its_earlier_tls_settings_back,
+    a_replica_keeps_its_account_if_the_configured_one_is_rejected,
+    missing_grants_are_found,
 }
 
-/// Certificates for servers on loopback, all by one authority.
+/// Certificates for servers on loopback, all issued by one CA.
 struct Papers(tempfile::TempDir);
 
 impl Papers {
@@ -40,7 +41,7 @@ impl Papers {
     }
 }
 
-/// A server that offers no TLS.
+/// Starts a server that offers no TLS.
 async fn bare(install: &Install, number: u32) -> Server {
     let options: &[&str] = match install.flavor {
         Flavor::MySql => &["--tls-version="],
@@ -54,8 +55,8 @@ fn pointed_at(source: &Server) -> Action {
 }
 
 async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install) {
-    let papers = Papers::new();
-    let (with, without) = (papers.start(&install, 1).await, bare(&install, 2).await);
+    let certificates = Papers::new();
+    let (with, without) = (certificates.start(&install, 1).await, bare(&install, 2).await);
     let replica = Server::start(&install, 3, &[]).await;
     let executor = executor(1);
     let target = replica.target().await;
@@ -65,19 +66,19 @@ async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install)
         assert_eq!(facts.channels[0].tls, encrypted);
         assert_eq!(facts.channels[0].receiver, Receiver::Running);
     }
-    // What is demanded is never given up.
+    // Required TLS never falls back to an unencrypted channel.
     let mut options = options(1);
     options.channels.wish = ReplicationTls::Required;
     let step = Step::new(target.clone(), pointed_at(&without));
     let end = run_within(&Executor::new(options), &step, Duration::from_secs(3)).await;
-    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("offers no TLS")), "{end}");
+    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("does not offer TLS")), "{end}");
 }
 
 async fn a_server_that_was_promoted_gets_back_what_its_channel_had(install: Install) {
-    let papers = Papers::new();
-    let (one, two) = (papers.start(&install, 1).await, papers.start(&install, 2).await);
+    let certificates = Papers::new();
+    let (one, two) = (certificates.start(&install, 1).await, certificates.start(&install, 2).await);
     two.follow(&one).await;
-    let ca = papers.path("ca.pem");
+    let ca = certificates.path("ca.pem");
     two.sql(&match install.flavor {
         Flavor::MySql => format!(
             "STOP REPLICA IO_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_SSL=1, SOURCE_SSL_CA='{ca}', \
@@ -93,16 +94,16 @@ async fn a_server_that_was_promoted_gets_back_what_its_channel_had(install: Inst
     let until = one.facts().await.executed;
     let target = two.target().await;
     done(run(&executor, &target, Action::Detach { channel: channel(), until }).await);
-    // As while it is the primary.
+    // Inspect the server again while it has no channel, as happens while it is the primary.
     executor.inspect(&two.address(), false, PATIENCE).await.expect("an inspection");
     done(run(&executor, &target, pointed_at(&one)).await);
     let access = executor.inspect(&two.address(), false, PATIENCE).await.expect("an inspection");
-    let tls = access.channels[0].tls.as_ref().expect("it is encrypted");
+    let tls = access.channels[0].tls.as_ref().expect("the channel is encrypted");
     assert_eq!(tls.get("SSL_CA"), Some(&ca));
     assert_eq!(tls.get("SSL_VERIFY_SERVER_CERT").map(String::as_str), Some("1"));
 }
 
-/// The password of the node's file is wrong, or the account is another one: the replica goes on with what it had.
+/// If the configured replication user or password is wrong, the replica keeps using its current account.
 async fn a_replica_keeps_its_account_where_ours_is_not_let_in(install: Install) {
     let (one, two) = pair(&install).await;
     let three = Server::start(&install, 3, &[]).await;
@@ -114,31 +115,33 @@ async fn a_replica_keeps_its_account_where_ours_is_not_let_in(install: Install) 
         let report = done(run(&executor, &target, pointed_at(to)).await);
         assert_eq!(report.facts.expect("facts").channels[0].receiver, Receiver::Running, "{user}");
     }
-    // Ours is let in from a node, which says nothing of the replica's host.
-    let of_node = options(1);
-    let known = of_node.channels.known.clone();
-    Executor::new(of_node).inspect(&three.address(), false, PATIENCE).await.expect("an inspection");
+    // The configured account can log in from the node, but that does not prove that it can from the replica's
+    // host.
+    let node_options = options(1);
+    let known = node_options.channels.known.clone();
+    Executor::new(node_options).inspect(&three.address(), false, PATIENCE).await.expect("an inspection");
     let wrong = Account { password: Secret::new("canary-wrong"), ..replication() };
     let mut elsewhere = ExecutorOptions { replication: wrong, ..options(1) };
     elsewhere.channels.known = known;
     let report = done(run(&Executor::new(elsewhere), &two.target().await, pointed_at(&three)).await);
     assert_eq!(report.facts.expect("facts").channels[0].receiver, Receiver::Running);
     done(run(&executor(1), &two.target().await, pointed_at(&one)).await);
-    // Its own is refused: then ours is given, since it is let in.
+    // If the source rejects the replica's current account, the replica gets the configured one.
     three.sql("DROP USER repl; CREATE USER other IDENTIFIED BY 'canary-other'; GRANT REPLICATION SLAVE ON *.* TO other").await;
     let replication =
         Account { user: "other".into(), password: Secret::new("canary-other"), ..replication() };
     let executor = Executor::new(ExecutorOptions { replication, ..options(1) });
     let report = done(run(&executor, &two.target().await, pointed_at(&three)).await);
-    assert!(report.note.contains("the node's file"), "{}", report.note);
+    assert!(report.note.contains("now uses the configured one"), "{}", report.note);
 }
 
 async fn what_is_missing_on_a_server_is_found(install: Install) {
     use quorate::{core::analysis::checks::grants::missing, model::access::Login};
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
-    let look = async || executor.inspect(&server.address(), true, PATIENCE).await.expect("an inspection");
-    let access = look().await;
+    let inspect_server =
+        async || executor.inspect(&server.address(), true, PATIENCE).await.expect("an inspection");
+    let access = inspect_server().await;
     assert_eq!(missing(&access), vec![]);
     assert!(access.replication.serves() && access.movers.is_empty(), "{access:?}");
     assert!(access.clock_off_ms.is_some_and(|ms| ms.abs() < 2_000), "{access:?}");
@@ -160,15 +163,15 @@ async fn what_is_missing_on_a_server_is_found(install: Install) {
     };
     for grant in all {
         server.sql(&format!("REVOKE {grant} ON *.* FROM quorate")).await;
-        let found = missing(&*look().await);
+        let found = missing(&*inspect_server().await);
         assert_eq!(found.len(), 1, "{grant}: {found:?}");
-        // The very statement mends it.
+        // Running the suggested statement fixes the problem.
         server.sql(&found[0].1).await;
-        assert_eq!(missing(&*look().await), vec![], "{grant}");
+        assert_eq!(missing(&*inspect_server().await), vec![], "{grant}");
     }
     server.sql("REVOKE ALL ON quorate.* FROM quorate").await;
-    server.sql(&missing(&*look().await)[0].1).await;
-    // By a role, once that is switched on at a login.
+    server.sql(&missing(&*inspect_server().await)[0].1).await;
+    // A privilege may also come from a role that is activated at login.
     let role = match install.flavor {
         Flavor::MySql => "SET DEFAULT ROLE ops TO quorate",
         Flavor::MariaDb => "SET DEFAULT ROLE ops FOR quorate",
@@ -177,12 +180,12 @@ async fn what_is_missing_on_a_server_is_found(install: Install) {
         "CREATE ROLE ops; GRANT RELOAD ON *.* TO ops; GRANT ops TO quorate; REVOKE RELOAD ON *.* FROM quorate; {role}"
     );
     server.sql(&role).await;
-    assert_eq!(missing(&*look().await), vec![]);
+    assert_eq!(missing(&*inspect_server().await), vec![]);
 
     server.sql("REVOKE REPLICATION SLAVE ON *.* FROM repl").await;
-    assert!(!look().await.replication.serves());
+    assert!(!inspect_server().await.replication.serves());
     server.sql("ALTER USER repl IDENTIFIED BY 'canary-new'").await;
-    let refused = look().await;
+    let refused = inspect_server().await;
     assert!(matches!(refused.replication, Login::Refused { code: 1045, .. }), "{refused:?}");
     assert!(!format!("{refused:?}").contains("canary"));
 }

@@ -1,4 +1,5 @@
-//! What only the simulated servers can be made to do at will: cuts in one direction, a power failure, a hanging disk.
+//! Tests faults that cannot be compared with real servers: one-way partitions, a power failure and a hanging
+//! disk.
 
 use quorate::model::{facts::Receiver, server::Flavor};
 
@@ -9,7 +10,7 @@ use crate::fleet::{
 const SOURCE: ServerNo = ServerNo(0);
 const REPLICA: ServerNo = ServerNo(1);
 
-/// Everything arrives after a while, but in one direction nothing may.
+/// A network with a latency of 3 ms, in which one direction between two servers can be cut.
 struct Cut(Option<(ServerNo, ServerNo)>);
 
 impl Net for Cut {
@@ -33,7 +34,7 @@ fn login(fleet: &mut Fleet, server: ServerNo, now_ms: u64) -> SessionNo {
     }
 }
 
-/// Lets everything happen until then, at its own time.
+/// Advances virtual time to `until_ms`, event by event, and returns the responses and closed connections.
 fn pass(fleet: &mut Fleet, net: &mut dyn Net, until_ms: u64) -> Vec<Happened> {
     while let Some(at) = fleet.next_ms().filter(|at| *at <= until_ms) {
         fleet.advance(at, net);
@@ -75,11 +76,15 @@ fn a_cut_towards_the_replica_is_noticed_at_its_time_out_and_loses_nothing() {
         assert_eq!(facts(&mut fleet, REPLICA, 7_000).channels[0].receiver, Receiver::Connecting);
         fleet.paths_changed(9_000);
         pass(&mut fleet, &mut Cut(None), 40_000);
-        let of_source = facts(&mut fleet, SOURCE, 40_000);
-        let of_replica = facts(&mut fleet, REPLICA, 40_000);
-        assert_eq!(of_source.executed, of_replica.executed);
-        assert_eq!(of_replica.channels[0].receiver, Receiver::Running);
-        assert_eq!(of_source.dump_clients.map(|dumps| dumps.len()), Some(1), "no dump thread is left behind");
+        let source_facts = facts(&mut fleet, SOURCE, 40_000);
+        let replica_facts = facts(&mut fleet, REPLICA, 40_000);
+        assert_eq!(source_facts.executed, replica_facts.executed);
+        assert_eq!(replica_facts.channels[0].receiver, Receiver::Running);
+        assert_eq!(
+            source_facts.dump_clients.map(|dumps| dumps.len()),
+            Some(1),
+            "no dump thread is left behind"
+        );
     }
 }
 
@@ -127,11 +132,11 @@ fn a_hanging_disk_holds_commits_and_lets_readers_go_on() {
 fn a_quiet_fleet_has_nothing_to_do() {
     let mut fleet = pair(Flavor::MariaDb, 1);
     pass(&mut fleet, &mut Cut(None), 20_000);
-    assert_eq!(fleet.next_ms(), None, "heartbeats need no looking at");
+    assert_eq!(fleet.next_ms(), None, "heartbeats need no scheduled events");
     assert!(facts(&mut fleet, REPLICA, 60_000).channels[0].heartbeats >= Some(110));
 }
 
-/// Told, not judged: how fast a busy fleet of six goes.
+/// Prints how fast six busy servers are simulated. The speed is not asserted.
 #[test]
 fn six_busy_servers() {
     let mut fleet = Fleet::new((1..=6).map(|number| ServerSpec::ordinary(Flavor::MySql, number)));
@@ -139,17 +144,19 @@ fn six_busy_servers() {
     let mut net = Cut(None);
     pass(&mut fleet, &mut net, 1_000);
     let writer = login(&mut fleet, SOURCE, 1_000);
-    let lookers: Vec<SessionNo> = (0..6).map(|server| login(&mut fleet, ServerNo(server), 1_000)).collect();
+    let probe_sessions: Vec<SessionNo> =
+        (0..6).map(|server| login(&mut fleet, ServerNo(server), 1_000)).collect();
     let began = std::time::Instant::now();
     let seconds = 2_000;
     for tick in 4..4 * seconds {
         let now = 250 * tick;
-        // Four looks a second at the primary by three nodes, one at each replica; four writes.
+        // Each second has four writes. Each of three nodes probes the primary four times and every replica
+        // once.
         fleet.send(writer, vec![Statement::Insert(tick)], now);
-        for (at, looker) in lookers.iter().enumerate() {
-            let looks = if at == 0 { 3 } else { 3 * usize::from(tick % 4 == 0) };
-            for _ in 0..looks {
-                fleet.send(*looker, vec![Statement::ReadFacts(false)], now);
+        for (at, probe_session) in probe_sessions.iter().enumerate() {
+            let probes = if at == 0 { 3 } else { 3 * usize::from(tick % 4 == 0) };
+            for _ in 0..probes {
+                fleet.send(*probe_session, vec![Statement::ReadFacts(false)], now);
             }
         }
         drop(pass(&mut fleet, &mut net, now + 249));

@@ -1,4 +1,4 @@
-//! A script is a list of lines; each is a sentence. The simulated and the real servers play the same one.
+//! The script language. A script is a list of lines, and it runs unchanged on simulated and on real servers.
 
 use std::fmt;
 
@@ -9,112 +9,113 @@ use quorate::{
 
 use crate::fleet::{Account, Statement, Thread};
 
-/// A story: what it is called, for which flavours it is told, and how it goes.
+/// A scenario that runs on both simulated and real servers.
 pub struct Script {
-    /// What is true when it passes, as a sentence.
+    /// A sentence that describes the behaviour under test.
     pub name: &'static str,
-    /// For which flavours it is told.
+    /// The flavors on which the script runs.
     pub flavors: &'static [Flavor],
-    /// How many servers it needs; they are counted from 1.
+    /// The number of servers needed. Servers are numbered from 1.
     pub servers: usize,
-    /// How it goes.
+    /// Builds the script's lines for a flavor.
     pub lines: fn(Flavor) -> Vec<Line>,
 }
 
-/// One line.
+/// One instruction of a script. A `usize` is a server number, and a `&str` names a client. Everything that a
+/// line records is compared between the simulated and the real run.
 #[derive(Debug, Clone)]
 pub enum Line {
-    /// A client logs in; what comes of it is seen.
+    /// Logs a client in and records the result.
     Login(&'static str, usize, Account),
-    /// A client sends statements, one batch, and is not waited for.
+    /// Sends a batch of statements from a client, without waiting for the response.
     Sends(&'static str, Vec<Statement>),
-    /// What a client was answered.
+    /// Waits for the client's response and records it.
     Hears(&'static str),
-    /// A client has not been answered.
+    /// Records whether the client is still waiting for its response.
     HearsNothing(&'static str),
-    /// A client goes away without a word.
+    /// Drops the client's connection abruptly.
     HangsUp(&'static str),
-    /// An operator runs statements; what comes of them is seen.
+    /// Runs statements as an operator and records the result.
     Does(usize, Vec<Statement>),
-    /// CHANGE of the default channel to that server, with auto-position named or not (MySQL).
+    /// Points the first server's default channel at the second server. The flag adds `SOURCE_AUTO_POSITION=1`
+    /// on MySQL.
     Changes(usize, usize, bool),
-    /// KILL of a client's connection, or of its query.
+    /// Kills a client's connection (`true`) or only its query (`false`).
     Kills(usize, &'static str, bool),
-    /// Something befalls a server.
+    /// Applies a fault or a setup action to a server.
     Fault(usize, Fault),
-    /// Nothing goes on before this is so.
+    /// Waits for a condition on a server and records whether it became true.
     Until(usize, Fact),
-    /// A server's facts are seen.
+    /// Records a server's facts.
     See(usize),
-    /// The rows that a server's readers find are seen.
+    /// Records the rows that are visible to readers on a server.
     Rows(usize),
-    /// A step is carried out by the executor of node 1, within so many milliseconds; its end and its facts are seen.
+    /// Runs a step on node 1's executor with a timeout in milliseconds, and records its outcome and the
+    /// reported facts.
     Step(usize, Deed, u64),
-    /// The same, and only its end is seen: what the facts say depends on the moment.
+    /// Like `Step`, but records only the outcome, because the facts depend on timing.
     StepEnds(usize, Deed, u64),
-    /// The same by the executor of node 2.
+    /// Like `Step`, but runs on node 2's executor.
     OtherStep(usize, Deed, u64),
-    /// The executor of node 1 dies with its session open, and a new one takes its place.
+    /// Replaces node 1's executor and leaves the old one's session open, as after a crash.
     NewExecutor,
 }
 
-/// What befalls a server.
+/// A fault or a setup action on one server.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fault {
     /// SIGKILL.
     Kill,
-    /// It is started again and answers.
+    /// Restarts the server and waits until it accepts logins.
     Boot,
     /// SIGSTOP.
     Freeze,
     /// SIGCONT.
     Thaw,
-    /// It becomes a replica of that one.
+    /// Makes the server a replica of the given server.
     Follow(usize),
-    /// An operator writes this row past `read_only`.
+    /// Writes the given row as an errant transaction, bypassing `read_only`.
     Errant(u64),
-    /// A row that no binlog sees.
+    /// Writes the given row without logging it in the binlog.
     Unlogged(u64),
-    /// A row lock holds the applier up.
+    /// Blocks the applier with a lock on the given row.
     HoldApplier(u64),
-    /// And lets it go.
+    /// Releases the lock that `HoldApplier` took.
     LetApplierGo,
-    /// All its connections are taken.
+    /// Uses up all of the server's connections.
     Saturate,
-    /// So much time passes there, milliseconds.
+    /// Waits for the given number of milliseconds.
     Rest(u64),
 }
 
-/// What can be waited for.
+/// A condition on a server that a script can wait for.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fact {
-    /// It has applied all that the other has executed.
+    /// The server has applied everything that the given server has executed.
     HasApplied(usize),
-    /// It has received or applied all that the other has executed.
+    /// The server has received or applied everything that the given server has executed.
     HasReceived(usize),
-    /// Its receiver is in that state.
+    /// The receiver is in the given state.
     Receiver(Receiver),
-    /// Its receiver has an error.
+    /// The receiver reports any error.
     ReceiverFailed,
-    /// Its receiver has that error.
+    /// The receiver reports the given error code.
     ReceiverError(u32),
-    /// Its applier stands.
     ApplierStopped,
-    /// Commits wait for an acknowledgement there.
+    /// At least one commit is waiting for a semi-sync acknowledgement.
     CommitsWait,
-    /// So many client statements run there.
+    /// Exactly this many client statements are running.
     Busy(usize),
-    /// So many ackers are connected.
+    /// Exactly this many semi-sync replicas are connected.
     Ackers(u32),
-    /// It is read-only.
     ReadOnly,
-    /// It has had a heartbeat since the receiver started.
+    /// The receiver has received a heartbeat since it started.
     Heartbeat,
-    /// Semi-sync is in effect at the source, or not.
+    /// The source side of semi-sync is active (`true`) or inactive (`false`).
     SemiSync(bool),
 }
 
-/// An action of the executor, with servers in place of addresses and sets.
+/// An executor action that refers to servers by number instead of by address or GTID set.
 #[derive(Debug, Clone)]
 pub enum Deed {
     StopReceiver,
@@ -123,10 +124,11 @@ pub enum Deed {
     ReadFacts,
     Fence,
     Unfence(Option<u32>),
-    /// Until what that server had executed when it was last seen.
+    /// Applies the relay log up to the GTID set that was last read from the given server.
     Drain(Option<usize>),
     Detach(Option<usize>),
-    /// At that server; semi-sync replica side; whether to wait; MariaDB: position taken from what that one executed.
+    /// The fields are the source, the semi-sync replica setting, whether to wait for the connection, and
+    /// whether to set MariaDB's `gtid_slave_pos` to the source's executed set.
     Point(usize, Option<bool>, bool, bool),
     EnableSemiSync(u32),
     DisableSemiSync,
@@ -137,45 +139,51 @@ pub enum Deed {
     KillWriters,
     KillPredecessors,
     Tend(Chore),
-    /// `ReadFacts` for a server that this one is not.
+    /// `ReadFacts` that expects the identity of another server, and must therefore be refused.
     ReadFactsOf(usize),
 }
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Login(who, at, account) => write!(f, "{who} logs in to server {at} as {}", account.user()),
-            Self::Sends(who, what) => write!(f, "{who} sends {what:?}"),
-            Self::Hears(who) => write!(f, "{who} hears"),
-            Self::HearsNothing(who) => write!(f, "{who} has heard nothing"),
-            Self::HangsUp(who) => write!(f, "{who} hangs up"),
-            Self::Does(at, what) => write!(f, "on server {at} an operator says {what:?}"),
-            Self::Changes(at, to, _) => write!(f, "server {at} is told to follow server {to}"),
-            Self::Kills(at, who, true) => write!(f, "server {at} is told KILL CONNECTION of {who}"),
-            Self::Kills(at, who, false) => write!(f, "server {at} is told KILL QUERY of {who}"),
-            Self::Fault(at, fault) => write!(f, "to server {at} happens {fault:?}"),
-            Self::Until(at, fact) => write!(f, "server {at} comes to {fact:?}"),
-            Self::See(at) => write!(f, "server {at} says"),
-            Self::Rows(at) => write!(f, "server {at} has rows"),
-            Self::Step(at, deed, _) => write!(f, "the executor does {deed:?} on server {at}"),
-            Self::StepEnds(at, deed, _) => write!(f, "the executor ends {deed:?} on server {at}"),
-            Self::OtherStep(at, deed, _) => write!(f, "another node's executor does {deed:?} on server {at}"),
+            Self::Login(client, server, account) => {
+                write!(f, "{client} logs in to server {server} as {}", account.user())
+            }
+            Self::Sends(client, statements) => write!(f, "{client} sends {statements:?}"),
+            Self::Hears(client) => write!(f, "{client} hears"),
+            Self::HearsNothing(client) => write!(f, "{client} has heard nothing"),
+            Self::HangsUp(client) => write!(f, "{client} hangs up"),
+            Self::Does(server, statements) => write!(f, "on server {server} an operator says {statements:?}"),
+            Self::Changes(server, to, _) => write!(f, "server {server} is told to follow server {to}"),
+            Self::Kills(server, client, true) => {
+                write!(f, "server {server} is told KILL CONNECTION of {client}")
+            }
+            Self::Kills(server, client, false) => write!(f, "server {server} is told KILL QUERY of {client}"),
+            Self::Fault(server, fault) => write!(f, "to server {server} happens {fault:?}"),
+            Self::Until(server, fact) => write!(f, "server {server} comes to {fact:?}"),
+            Self::See(server) => write!(f, "server {server} says"),
+            Self::Rows(server) => write!(f, "server {server} has rows"),
+            Self::Step(server, action, _) => write!(f, "the executor does {action:?} on server {server}"),
+            Self::StepEnds(server, action, _) => write!(f, "the executor ends {action:?} on server {server}"),
+            Self::OtherStep(server, action, _) => {
+                write!(f, "another node's executor does {action:?} on server {server}")
+            }
             Self::NewExecutor => f.write_str("a new executor takes the place of the first"),
         }
     }
 }
 
-/// A client's rows, to be sent.
+/// Returns a batch that inserts one row.
 pub fn insert(row: u64) -> Vec<Statement> {
     vec![Statement::Insert(row)]
 }
 
-/// Stops threads of the default channel.
+/// Returns a batch that stops threads of the default channel.
 pub fn stop(thread: Thread) -> Vec<Statement> {
     vec![Statement::Stop(String::new(), thread)]
 }
 
-/// Starts them.
+/// Returns a batch that starts threads of the default channel.
 pub fn start(thread: Thread) -> Vec<Statement> {
     vec![Statement::Start(String::new(), thread)]
 }

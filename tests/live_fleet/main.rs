@@ -1,9 +1,10 @@
-//! Is the simulated fleet like the servers? Scripts of statements and faults are played on it and on both real
-//! flavours, and what was seen is compared line by line. Without real servers only the simulated half is played.
+//! Checks that the simulated servers behave like real ones. Scripts of statements and faults run on the
+//! simulation and on real MySQL and MariaDB servers, and their observations are compared line by line. If no
+//! real server is installed, only the simulated half runs.
 //!
-//! `QUORATE_SCRIPT=part of a name` plays those scripts alone.
+//! Set `QUORATE_SCRIPT` to a part of a name to run only the matching scripts.
 
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so
+#![allow(clippy::unwrap_used)] // tests fail by panicking
 
 mod alone;
 #[path = "../sim/fleet/mod.rs"]
@@ -26,7 +27,8 @@ use quorate::{
     model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
 };
 
-/// Whether a fact that is read off facts is so; `other` is what the other server has executed.
+/// Returns whether a server's facts satisfy a condition. `other` is the executed set of the server that the
+/// condition refers to.
 fn is_so(facts: &ServerFacts, fact: &Fact, other: Option<&GtidSet>) -> bool {
     let channel = facts.channels.first();
     match fact {
@@ -42,41 +44,42 @@ fn is_so(facts: &ServerFacts, fact: &Fact, other: Option<&GtidSet>) -> bool {
         Fact::ReadOnly => facts.read_only,
         Fact::Heartbeat => channel.is_some_and(|channel| channel.heartbeats > Some(0)),
         Fact::SemiSync(on) => facts.semi_sync.source_status == Some(*on),
-        Fact::CommitsWait | Fact::Busy(_) => unreachable!("not read off facts"),
+        Fact::CommitsWait | Fact::Busy(_) => unreachable!("this condition cannot be derived from facts"),
     }
 }
 
-/// The action behind a deed.
+/// Converts a script's action into an executor action. `executed` holds the GTID set last read from each
+/// server.
 fn action(
     flavor: Flavor,
-    deed: &Deed,
+    script_action: &Deed,
     source: impl Fn(usize) -> SourceOptions,
     executed: &BTreeMap<usize, GtidSet>,
 ) -> Action {
     let channel = String::new();
-    let of = |server: &Option<usize>| {
+    let executed_by = |server: &Option<usize>| {
         let known = server.and_then(|server| executed.get(&server).cloned());
         known.unwrap_or_else(|| GtidSet::empty(flavor))
     };
-    match deed {
+    match script_action {
         Deed::StopReceiver => Action::StopReceiver { channel },
         Deed::StartReceiver => Action::StartReceiver { channel },
         Deed::RestartReceiver => Action::RestartReceiver { channel },
         Deed::ReadFacts | Deed::ReadFactsOf(_) => Action::ReadFacts,
         Deed::Fence => Action::Fence,
-        Deed::Unfence(acks) => Action::Unfence { semi_sync_acks: *acks, must_hold: of(&None) },
-        Deed::Drain(server) => Action::Drain { channel, until: of(server) },
-        Deed::Detach(server) => Action::Detach { channel, until: of(server) },
+        Deed::Unfence(acks) => Action::Unfence { semi_sync_acks: *acks, must_hold: executed_by(&None) },
+        Deed::Drain(server) => Action::Drain { channel, until: executed_by(server) },
+        Deed::Detach(server) => Action::Detach { channel, until: executed_by(server) },
         Deed::Point(to, semi_sync_replica, wait, position) => {
             let mut options = source(*to);
             if *position && flavor == Flavor::MariaDb {
-                options.gtid_slave_pos = Some(of(&Some(*to)).position().to_string());
+                options.gtid_slave_pos = Some(executed_by(&Some(*to)).position().to_string());
             }
             Action::Point { channel, options, semi_sync_replica: *semi_sync_replica, wait: *wait }
         }
         Deed::EnableSemiSync(acks) => Action::EnableSemiSyncSource { acks: *acks },
         Deed::DisableSemiSync => Action::DisableSemiSyncSource,
-        Deed::MakeWritable => Action::MakeWritable { must_hold: of(&None) },
+        Deed::MakeWritable => Action::MakeWritable { must_hold: executed_by(&None) },
         Deed::MakeReadOnly(lock_wait_s) => Action::MakeReadOnly { lock_wait_s: *lock_wait_s },
         Deed::VerifyWrite(epoch) => Action::VerifyWrite { recovery: "r1".into(), epoch: *epoch },
         Deed::ListBlockers(older_than_ms) => Action::ListBlockers { older_than_ms: *older_than_ms },
@@ -86,41 +89,43 @@ fn action(
     }
 }
 
-/// The first lines in which two plays differ.
+/// Describes the first three lines in which two runs differ, if any.
 fn difference(simulated: &[String], real: &[String]) -> Option<String> {
     let rows = simulated.len().max(real.len());
-    let line = |play: &[String], at: usize| play.get(at).cloned().unwrap_or_else(|| "(nothing)".to_owned());
+    let line = |run: &[String], at: usize| run.get(at).cloned().unwrap_or_else(|| "(nothing)".to_owned());
     let differ = |at: &usize| simulated.get(*at) != real.get(*at);
-    let told = |at: usize| format!("  simulated: {}\n  real:      {}", line(simulated, at), line(real, at));
-    let all: Vec<String> = (0..rows).filter(differ).map(told).take(3).collect();
+    let describe =
+        |at: usize| format!("  simulated: {}\n  real:      {}", line(simulated, at), line(real, at));
+    let all: Vec<String> = (0..rows).filter(differ).map(describe).take(3).collect();
     (!all.is_empty()).then(|| all.join("\n"))
 }
 
-/// Plays all scripts of one flavour; in words, those that differ.
+/// Runs all scripts for one flavor and describes those whose simulated and real runs differ.
 async fn compare(flavor: Flavor) -> Option<String> {
-    let wished = std::env::var("QUORATE_SCRIPT").unwrap_or_default();
+    let name_filter = std::env::var("QUORATE_SCRIPT").unwrap_or_default();
     let chosen: Vec<Script> = scripts::all()
         .into_iter()
-        .filter(|script| script.flavors.contains(&flavor) && script.name.contains(&wished))
+        .filter(|script| script.flavors.contains(&flavor) && script.name.contains(&name_filter))
         .collect();
     let simulated: Vec<Vec<String>> = chosen.iter().map(|script| on_sim::play(script, flavor)).collect();
     let install = Install::find(flavor)?;
-    let mut stage = on_live::Stage::start(&install).await;
-    let mut wrong = Vec::new();
+    let mut env = on_live::Stage::start(&install).await;
+    let mut mismatches = Vec::new();
     for (script, simulated) in chosen.iter().zip(&simulated) {
         let began = std::time::Instant::now();
-        let real = stage.play(script).await;
+        let real = env.play(script).await;
         eprintln!("{flavor}: {} ({} ms)", script.name, began.elapsed().as_millis());
         if let Some(difference) = difference(simulated, &real) {
-            wrong.push(format!("{}:\n{difference}", script.name));
+            mismatches.push(format!("{}:\n{difference}", script.name));
         }
     }
     let all = chosen.len();
-    (!wrong.is_empty())
-        .then(|| format!("{flavor}: {} of {all} scripts differ:\n{}", wrong.len(), wrong.join("\n")))
+    (!mismatches.is_empty()).then(|| {
+        format!("{flavor}: {} of {all} scripts differ:\n{}", mismatches.len(), mismatches.join("\n"))
+    })
 }
 
-/// Both flavours side by side: most of the time is waiting.
+/// The two flavors run concurrently, because the scripts spend most of their time waiting.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_simulated_servers_are_like_the_real_ones() {
     let (mysql, mariadb) = tokio::join!(compare(Flavor::MySql), compare(Flavor::MariaDb));
