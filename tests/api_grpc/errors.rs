@@ -27,7 +27,7 @@ async fn an_unknown_name_gets_suggestions() {
     let request = pb::GetClusterRequest { cluster: "ordesr".into(), ..Default::default() };
     let error = topology.get_cluster(request).await.unwrap_err();
     assert_eq!((error.code(), reason(&error).as_str()), (Code::NotFound, "NOT_FOUND"));
-    assert_eq!(error.message(), "no cluster `ordesr`; did you mean orders?");
+    assert_eq!(error.message(), "unknown cluster `ordesr`; did you mean orders?");
     assert_eq!(number(&error, "near"), "orders");
     let request = pb::ForgetServerRequest { server: "db22:3306".into(), ..Default::default() };
     let error = topology.forget_server(request).await.unwrap_err();

@@ -75,9 +75,9 @@ async fn validating_tells_the_effects_and_changes_nothing() {
     };
     let mut topology = TopologyClient::new(channel.clone());
     let would = topology.set_alias(alias.clone()).await.unwrap().into_inner();
-    assert_eq!((would.log_index, would.effects), (0, vec!["cluster c1 is called sales".to_owned()]));
+    assert_eq!((would.log_index, would.effects), (0, vec!["cluster c1 now has the alias sales".to_owned()]));
     let error = topology.set_alias(pb::SetAliasRequest { alias: "a b".into(), ..alias }).await.unwrap_err();
-    assert!(error.message().contains("`a b` is no alias"), "{error}");
+    assert!(error.message().contains("`a b` is not a valid alias"), "{error}");
     let setting = pb::Setting { key: "lag_s".into(), value: "7".into(), ..Default::default() };
     let request = pb::SetPolicyRequest { settings: vec![setting], validate_only: true, ..Default::default() };
     let policy = PolicyClient::new(channel.clone()).set_policy(request).await.unwrap().into_inner();

@@ -40,7 +40,11 @@ async fn a_cluster_is_told_depth_first_with_roles_and_live_facts() {
     assert_eq!(members, wanted);
     let ahead: Vec<_> =
         cluster.members.iter().map(|m| m.live.as_ref().unwrap().gtid_ahead.as_str()).collect();
-    assert_eq!(ahead, ["", "", "", ERRANT], "what the primary wrote since it was read is not errant");
+    assert_eq!(
+        ahead,
+        ["", "", "", ERRANT],
+        "transactions that the primary wrote after its probe are not errant"
+    );
     let live = cluster.members[2].live.as_ref().unwrap();
     assert_eq!((live.lag_s, live.receiver_error.as_str()), (None, "2003: cannot connect"));
     assert_eq!(live.offline_mode, None, "a value that was not read is absent");
