@@ -1,5 +1,5 @@
-//! Clients of the servers: each writes rows with numbers of its own to whatever lets it, and remembers what was
-//! acknowledged. They know nothing of Quorate: they try the servers they can reach, one after another.
+//! Simulated database clients. Each writes uniquely numbered rows to any server that accepts them, and
+//! records what was acknowledged. Clients know nothing of Quorate: they try the servers in turn.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use super::{
     world::World,
 };
 
-/// How long a client waits for an answer before it dials again, milliseconds.
+/// How long a client waits for a response before it tries the next server.
 const PATIENCE_MS: u64 = 1_500;
 
 struct Client {
     server: usize,
     line: Option<LineNo>,
-    /// Counts its attempts: an answer to an older one is only remembered.
+    /// Attempt counter. A response to an older attempt is recorded but has no other effect.
     attempt: u64,
     pause_ms: u64,
 }
@@ -25,9 +25,9 @@ struct Client {
 /// A row that was acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Row {
-    /// By whom.
+    /// The server that acknowledged the row.
     pub server: ServerNo,
-    /// When the client heard it, true milliseconds.
+    /// When the client received the acknowledgement, in simulated milliseconds.
     pub at: u64,
 }
 
@@ -36,19 +36,19 @@ pub struct Row {
 pub struct Clients {
     clients: BTreeMap<u32, Client>,
     next_row: u64,
-    /// What was acknowledged.
+    /// Acknowledged rows, by row number.
     pub rows: BTreeMap<u64, Row>,
 }
 
 impl Clients {
-    /// The last acknowledgement of a server.
+    /// Returns when a server last acknowledged a write.
     pub fn last(&self, server: ServerNo) -> Option<u64> {
         self.rows.values().rev().find(|row| row.server == server).map(|row| row.at)
     }
 }
 
 impl World {
-    /// Another client, which begins with this server and pauses so long between two writes.
+    /// Starts a client that tries `server` first and waits `pause_ms` between writes.
     pub fn start_client(&mut self, number: u32, server: usize, pause_ms: u64) {
         let client = Client { server, line: None, attempt: 0, pause_ms };
         self.clients.clients.insert(number, client);
@@ -59,7 +59,7 @@ impl World {
         self.clients.clients.get_mut(&number).filter(|client| client.attempt == attempt)
     }
 
-    /// Writes, over the connection it has or a new one.
+    /// Writes a row, connecting first if necessary.
     fn client_turn(&mut self, number: u32, attempt: u64) {
         let Some(client) = self.client(number, attempt) else { return };
         client.attempt += 1;
@@ -94,17 +94,17 @@ impl World {
                 world.note(Event::Acknowledged { client: number, server, row });
                 let Some(client) = world.client(number, attempt) else { return };
                 let pause = client.pause_ms;
-                // Its patience for this attempt is over with the answer.
+                // A new attempt number cancels this attempt's timeout.
                 client.attempt += 1;
                 let attempt = client.attempt;
                 world.after(pause, move |world| world.client_turn(number, attempt));
             }
-            // Read-only, closed, turned away: somewhere else.
+            // The server is read-only or closed the connection.
             _ => world.client_moves_on(number, attempt),
         });
     }
 
-    /// This server will not do, or says nothing: the next.
+    /// Switches the client to the next server after an error or a timeout.
     fn client_moves_on(&mut self, number: u32, attempt: u64) {
         let servers = self.fleet.servers().len();
         let Some(client) = self.client(number, attempt) else { return };

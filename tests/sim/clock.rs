@@ -1,9 +1,9 @@
-//! True time of a run, and who waits for it.
+//! Simulated time and the tasks that wait for it.
 //!
-//! Tier A turns the clock itself: its tasks wait here and nowhere else (the runtime has no timers), so that the world
-//! knows the next moment at which anything happens and goes there at once; and each task is woken by a bell, so that it
-//! knows when none has anything to do. Tier B's Raft waits by tokio's timers, and so
-//! does everything there: tokio's paused clock goes on by itself when nothing is left to do.
+//! In tier A the simulation advances the clock itself. Tasks sleep only on this clock (the runtime has no
+//! timers), so the simulation can jump straight to the next event. Wakers are wrapped so that it also knows
+//! when all tasks are idle. In tier B, Raft uses tokio's timers, so everything does: tokio's paused clock
+//! advances automatically when all tasks are idle.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::{real::Tier, world::POISON};
 
-/// Whether work of tier B went to a thread of its own. When that ends is not the seed's to say.
+/// Set if tier B started another thread, whose timing the seed does not determine.
 pub static LEFT_ITS_THREAD: AtomicBool = AtomicBool::new(false);
 
 /// The clock of a run.
@@ -33,11 +33,11 @@ struct Inner {
     /// Tier A's time, milliseconds.
     now_ms: AtomicU64,
     waiting: Mutex<Waiting>,
-    /// A task may have something to do.
+    /// Set when a task may be runnable.
     stirred: AtomicBool,
 }
 
-/// Those who wait, by the moment and then by when they began to.
+/// Sleeping tasks, ordered by wake-up time and then by when they began to sleep.
 #[derive(Default)]
 struct Waiting {
     began: u64,
@@ -45,29 +45,29 @@ struct Waiting {
 }
 
 impl Clock {
-    /// Time begins now.
+    /// Creates a clock at time zero.
     pub fn new(tier: Tier) -> Self {
         let (now_ms, waiting, stirred) = (AtomicU64::new(0), Mutex::default(), AtomicBool::new(true));
         Self(Arc::new(Inner { began: Instant::now(), tier, now_ms, waiting, stirred }))
     }
 
-    /// A runtime for it.
+    /// Builds the tokio runtime for a tier.
     pub fn runtime(tier: Tier) -> tokio::runtime::Runtime {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         match tier {
-            // The world gets its turn when no task is left that can go on, and not before.
+            // The simulation's main loop runs only when no task is runnable.
             Tier::A => runtime.event_interval(u32::MAX),
             Tier::B => runtime.enable_time().on_thread_start(|| LEFT_ITS_THREAD.store(true, Relaxed)),
         };
         runtime.start_paused(true).build().expect("a runtime with a clock only")
     }
 
-    /// Whether the world turns it.
+    /// Returns whether the simulation advances the clock itself.
     pub fn is_turned(&self) -> bool {
         self.0.tier == Tier::A
     }
 
-    /// Milliseconds since the run began.
+    /// Returns the milliseconds since the run began.
     pub fn now_ms(&self) -> u64 {
         match self.is_turned() {
             true => self.0.now_ms.load(Relaxed),
@@ -75,20 +75,20 @@ impl Clock {
         }
     }
 
-    /// So many milliseconds after the run began.
+    /// Converts simulated milliseconds to an `Instant`.
     pub fn instant(&self, at_ms: u64) -> Instant {
         self.0.began + Duration::from_millis(at_ms)
     }
 
-    /// When the first of those who wait here is to be woken, milliseconds.
+    /// Returns the earliest wake-up time of the sleeping tasks.
     pub fn next_ms(&self) -> Option<u64> {
         self.0.waiting.lock().expect(POISON).wakers.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Goes on to `at_ms`, and wakes who has waited for it.
+    /// Advances the clock to `at_ms` and wakes the tasks that are due.
     pub fn turn_to(&self, at_ms: u64) {
         let past = self.0.now_ms.swap(at_ms, Relaxed);
-        // Its first poll turns tokio's clock; the rest would only let others go on.
+        // The first poll advances tokio's clock. Further polls would only yield.
         let advance = pin!(tokio::time::advance(Duration::from_millis(at_ms - past)));
         let _ = advance.poll(&mut Context::from_waker(Waker::noop()));
         while let Some(waker) = self.0.take_due(at_ms) {
@@ -96,27 +96,25 @@ impl Clock {
         }
     }
 
-    /// A task has something to do, or is new.
+    /// Records that a task was woken or spawned.
     pub fn stir(&self) {
         self.0.stirred.store(true, Relaxed);
     }
 
-    /// Whether any task has, since this was last asked.
+    /// Returns whether a task was woken since the last call.
     pub fn take_stirred(&self) -> bool {
         self.0.stirred.swap(false, Relaxed)
     }
 
-    /// `waker`, which tells this clock, too.
+    /// Wraps `waker` so that waking it is also recorded on this clock.
     pub fn bell(&self, waker: &Waker) -> Waker {
         Waker::from(Arc::new(Bell { clock: self.clone(), waker: waker.clone() }))
     }
 
-    /// Ends after `pause`.
     pub fn sleep(&self, pause: Duration) -> Sleep {
         self.sleep_until(Instant::now() + pause)
     }
 
-    /// Ends at `until`.
     pub fn sleep_until(&self, until: Instant) -> Sleep {
         match self.is_turned() {
             true => {
@@ -127,7 +125,7 @@ impl Clock {
         }
     }
 
-    /// What `work` ends with, where that is no later than `until`.
+    /// Returns the result of `work`, or `None` if it is not ready by `until`.
     pub async fn by<T>(&self, until: Instant, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -145,7 +143,7 @@ impl Inner {
     }
 }
 
-/// Wakes a task, and says that one was woken.
+/// A waker that also records on the clock that a task was woken.
 struct Bell {
     clock: Clock,
     waker: Waker,
@@ -162,18 +160,17 @@ impl Wake for Bell {
     }
 }
 
-/// A wait for a moment.
+/// A future that completes at a simulated time.
 pub enum Sleep {
-    /// Of a clock that the world turns.
+    /// A sleep on the manually advanced clock.
     Here {
-        /// Which.
         clock: Clock,
-        /// The moment.
+        /// Wake-up time.
         at_ms: u64,
-        /// Its place among those who wait, once it does.
+        /// Position among the sleepers, assigned at the first poll.
         place: Option<u64>,
     },
-    /// Of tokio's.
+    /// A sleep on tokio's timer.
     ByTokio(Pin<Box<tokio::time::Sleep>>),
 }
 

@@ -1,5 +1,5 @@
-//! Interesting states: how often a run came by each. A batch that never reached one of them has not tried what it
-//! claims.
+//! Coverage counters: how often runs reached each interesting state. A batch that misses a state has not
+//! tested all that it should.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -54,12 +54,12 @@ pub const STATES: &[&str] = &[
     "old primary lost its own tail",
 ];
 
-/// Those that only tier A comes by: there other proposals of a leader may overtake a start, as they may in a daemon, whose
-/// tasks run on several threads; and only there identities change.
+/// States that only tier A reaches. Only there can a leader's other proposals overtake a recovery start (as
+/// in the multi-threaded daemon), and only there do server identities change.
 pub const MODEL_STATES: &[&str] =
     &["verdict withdrawn while a start was proposed", "identity changed", "identity changed mid-recovery"];
 
-/// Those that only tier B comes by, or where a run of tier A means something else.
+/// States that only tier B reaches, or that mean something else in tier A.
 pub const RAFT_STATES: &[&str] = &[
     "unsynced entries lost",
     "unsynced vote lost",
@@ -76,24 +76,24 @@ pub const RAFT_STATES: &[&str] = &[
     "read barrier not passed in time",
 ];
 
-/// How often each was reached.
+/// How often each state was reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts(BTreeMap<Cow<'static, str>, u64>);
 
 impl Counts {
-    /// Reached once more.
+    /// Increments a state's counter.
     pub fn reach(&mut self, state: &'static str) {
         let mut all = STATES.iter().chain(MODEL_STATES).chain(RAFT_STATES);
-        debug_assert!(all.any(|known| *known == state), "{state} is no counted state");
+        debug_assert!(all.any(|known| *known == state), "{state} is not a counted state");
         *self.0.entry(state.into()).or_default() += 1;
     }
 
-    /// How often.
+    /// Returns how often a state was reached.
     pub fn of(&self, state: &str) -> u64 {
         self.0.get(state).copied().unwrap_or(0)
     }
 
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         for (state, count) in &other.0 {
             *self.0.entry(state.clone()).or_default() += count;
@@ -102,7 +102,7 @@ impl Counts {
 }
 
 impl World {
-    /// Counts what an event means, and lets faults come that wait for it.
+    /// Counts the states that an event reaches, and triggers the faults that wait for it.
     pub fn count(&mut self, event: &Event) {
         if let Some(point) = point(event) {
             self.point_reached(point);
@@ -115,7 +115,8 @@ impl World {
             Event::Committed { entry, outcome: Some(Outcome::Refused(refusal)), .. } => match &entry.load {
                 Load::Command(command) if matches!(command.change, Change::StartRecovery(_)) => {
                     self.counts.reach("start refused");
-                    // The leader held a majority's verdicts when it proposed; the log knows a newer one.
+                    // The leader had a majority of verdicts when it proposed, but the log has a newer
+                    // verdict.
                     if !matches!(refusal, Refusal::NoMajority { .. } | Refusal::StillAnswers { .. }) {
                         return;
                     }
@@ -158,7 +159,7 @@ impl World {
         self.counts.reach(reached);
     }
 
-    /// A start that took effect longer after its log time than a start may take to begin.
+    /// Returns whether the event commits a recovery start more than `start_within` after it was proposed.
     fn start_is_late(&self, event: &Event) -> bool {
         let Some((index, command, id)) = done(event) else { return false };
         let proposed = self.proposed.get(&(command.node, command.term, command.at_ms));
@@ -213,8 +214,8 @@ impl World {
                 if recovery(id).is_some_and(|r| r.semi_sync.is_some()) {
                     reached.push("promotion under semi-sync");
                 }
-                // The words of a member that only the last rules put behind the chosen one.
-                if decision.considered.iter().any(|c| c.why.starts_with("as good as the chosen one")) {
+                // The product gives this reason for a replica that lost only on the tie-breakers.
+                if decision.considered.iter().any(|c| c.why.starts_with("equally up to date;")) {
                     reached.push("two candidates tied");
                 }
                 if decision.must_hold.flavor() == quorate::model::server::Flavor::MariaDb {
@@ -250,7 +251,7 @@ impl World {
     }
 }
 
-/// The point of a recovery that an event is.
+/// Returns the point in a recovery that the event marks, if any.
 fn point(event: &Event) -> Option<Point> {
     if let Event::StepBegan { step, .. } = event {
         return Some(Point::Step(step.action.name()));

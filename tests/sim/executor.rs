@@ -1,5 +1,5 @@
-//! Executor sessions of one process: one held ahead of need to each server, lent to one step at a time, by the rules of
-//! `src/executor/slot.rs`; and the servers' port as a whole.
+//! The simulated `Servers` port of one node process. Like the product's session cache, it keeps one executor
+//! session open to each server and lends it to one step at a time.
 
 use std::{
     collections::BTreeMap,
@@ -39,16 +39,16 @@ use super::{
     world::{POISON, Sim},
 };
 
-/// Name of the group in marks.
+/// Group name used in session locks.
 const GROUP: &str = "sim";
 /// Idle sessions are pinged this often.
 const PING_EVERY: Duration = Duration::from_secs(10);
-/// Bound of a ping, and of the first statements on a new session.
+/// Timeout for a ping, and for the first statements on a new session.
 const PING_WITHIN: Duration = Duration::from_secs(1);
-/// Pause while there is no session, or one without the mark; doubles with each login that fails.
+/// Retry interval while there is no session, or it lacks the session lock. It doubles with each failed login.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 const LOOK_AGAIN_AFTER_MAX: Duration = Duration::from_secs(8);
-/// Bound of a single reading.
+/// Timeout for a one-off read of a server's facts.
 const READ: Duration = Duration::from_secs(3);
 
 struct Opened {
@@ -63,13 +63,13 @@ struct Inner {
     failed: u32,
 }
 
-/// The one session to one server.
+/// The cached session to one server.
 struct Place {
     server: ServerNo,
     address: Address,
     inner: Lock<Inner>,
     line: Mutex<Option<Cut>>,
-    /// Dropped: the keeper ends.
+    /// Dropping this sender stops the keep-alive task.
     kept: Mutex<Option<watch::Sender<()>>>,
 }
 
@@ -85,7 +85,7 @@ pub struct SimServers {
 }
 
 impl SimServers {
-    /// Without sessions.
+    /// Creates the port with no open sessions.
     pub fn new(sim: Sim, node: u64, boot: u64, host: Arc<dyn Host>, nodes: Vec<u64>) -> Self {
         let nodes = Arc::new(Mutex::new(nodes));
         Self { sim, node, boot, host, nodes, places: Arc::default() }
@@ -115,7 +115,7 @@ impl SimServers {
         Node { group: GROUP.into(), number: self.node, nodes: self.nodes.lock().expect(POISON).clone() }
     }
 
-    /// Keeps a session open, as long as it is wanted.
+    /// Keeps a session open until the sender of `kept` is dropped.
     async fn keep(self, place: Arc<Place>, mut kept: watch::Receiver<()>) {
         loop {
             let (ended, pause) = self.look_after(&place).await;
@@ -191,7 +191,7 @@ impl SimServers {
         if !inner.is_open() {
             self.open_by(&mut inner, &place, until).await?;
         }
-        let opened = inner.opened.as_mut().ok_or("the session is gone")?;
+        let opened = inner.opened.as_mut().ok_or("the session was closed")?;
         let mut wire = OwnWire { clock: self.sim.clock(), session: &mut opened.session, until };
         let node = self.recipe_node();
         match recipe::end_predecessor(&mut wire, &node, &identity, &mut opened.slot).await {
@@ -206,8 +206,8 @@ impl SimServers {
         inner.opened = None;
         match self.sim.clock().by(until, self.open(inner, place)).await {
             Some(Ok(())) => Ok(()),
-            Some(Err(error)) => Err(format!("no session to {}: {error}", place.address)),
-            None => Err(format!("no session to {} in time", place.address)),
+            Some(Err(error)) => Err(format!("cannot connect to {}: {error}", place.address)),
+            None => Err(format!("timed out connecting to {}", place.address)),
         }
     }
 
@@ -220,21 +220,24 @@ impl SimServers {
         let refused = |why: String| StepEnd::Refused { why };
         let inner = place.wait(self.sim.clock(), until).await.map_err(refused)?;
         if !self.permitted(permit) {
-            return Err(refused("the permit holds no more".to_owned()));
+            return Err(refused("the permit is no longer valid".to_owned()));
         }
         match inner.opened.as_ref().filter(|opened| opened.session.is_open()) {
             Some(opened) if opened.since <= permit.confirmed => Ok(inner),
-            Some(_) => Err(refused(format!("the session to {} is younger than its permit", place.address))),
-            None => Err(refused(format!("there is no session to {}", place.address))),
+            Some(_) => Err(refused(format!(
+                "the session to {} was opened after the permit was confirmed",
+                place.address
+            ))),
+            None => Err(refused(format!("there is no open session to {}", place.address))),
         }
     }
 
-    /// As `Pulse` tells it: a permit from before a pause is void.
+    /// Returns whether the permit is valid. As with the product's stall detector, a stall invalidates it.
     fn permitted(&self, permit: &Permit) -> bool {
         permit.holds(Instant::now()) && self.ran_since(permit.confirmed)
     }
 
-    /// The same, without the product's opinion: that is what is tried.
+    /// Returns whether the permit is valid, without using `Permit::holds`, which is under test.
     fn in_time(&self, permit: &Permit) -> bool {
         Instant::now() < permit.expires && self.ran_since(permit.confirmed)
     }
@@ -246,11 +249,11 @@ impl SimServers {
     async fn run_step(self, permit: Permit, step: Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
         let Some(place) = self.place(&step.target) else {
-            return StepEnd::Refused { why: format!("no way to {}", step.target.address) };
+            return StepEnd::Refused { why: format!("no route to {}", step.target.address) };
         };
-        let told =
+        let permit_info =
             Permitted { recovery: permit.recovery.clone(), log_index: permit.log_index, term: permit.term };
-        self.note(|node| Event::StepBegan { node, step: step.clone(), permit: told.clone() });
+        self.note(|node| Event::StepBegan { node, step: step.clone(), permit: permit_info.clone() });
         let end = match self.lend(&place, &permit, until).await {
             Ok(mut inner) => {
                 let opened = inner.opened.as_mut().expect("lent with a session");
@@ -259,7 +262,7 @@ impl SimServers {
                     session: &mut opened.session,
                     server: place.server,
                     permit: &permit,
-                    told: told.clone(),
+                    told: permit_info.clone(),
                     step: &step,
                     until,
                 };
@@ -271,7 +274,12 @@ impl SimServers {
             }
             Err(end) => end,
         };
-        self.note(|node| Event::StepEnded { node, step: step.clone(), permit: told, end: end.clone() });
+        self.note(|node| Event::StepEnded {
+            node,
+            step: step.clone(),
+            permit: permit_info,
+            end: end.clone(),
+        });
         end
     }
 
@@ -309,7 +317,7 @@ impl Place {
     }
 }
 
-/// A step's session, with the permit and the time around it.
+/// A session in use by a step, with its permit and deadline.
 struct StepWire<'a> {
     servers: &'a SimServers,
     session: &'a mut SimSession,
@@ -357,7 +365,7 @@ impl Wire for StepWire<'_> {
     }
 }
 
-/// A session, between steps: what needs no permit.
+/// A session in use between steps, for statements that need no permit.
 struct OwnWire<'a> {
     clock: &'a Clock,
     session: &'a mut SimSession,
@@ -461,7 +469,7 @@ impl Servers for SimServers {
         self.note(|node| Event::Opening { node, server: target.server.clone() });
         match self.place(target) {
             Some(place) => self.clone().ready(place, target.identity.clone(), until).boxed(),
-            None => std::future::ready(Err(format!("no way to {}", target.address))).boxed(),
+            None => std::future::ready(Err(format!("no route to {}", target.address))).boxed(),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Faults: what is done to whom, and how it is undone. One counts only if it met something.
+//! Fault injection: the kinds of fault, their targets, and how they are reverted. A fault is counted only if
+//! it had an effect.
 
 use super::{
     config_files::TIMEOUT_MAX_MS,
@@ -14,30 +15,30 @@ use super::{
     world::World,
 };
 
-/// How long a person waits who would start a receiver while a recovery runs, milliseconds.
+/// Polling interval of an operator who waits for a recovery to end before starting a receiver.
 const PERSON_WAITS_MS: u64 = 500;
 
-/// A server, by its part at the moment.
+/// Selects a server by its current role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Who {
-    /// The primary on record.
+    /// The recorded primary.
     Primary,
-    /// Of the others, the one at this place (counted round).
+    /// The n-th of the other servers, wrapping around.
     Other(usize),
-    /// Of all, in the fleet's order.
+    /// The n-th of all servers.
     Server(usize),
 }
 
-/// A node, by its part at the moment.
+/// Selects a node by its current role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhoNode {
     /// The leader.
     Leader,
-    /// Of the others, the one at this place (counted round).
+    /// The n-th of the other voters, wrapping around.
     Other(usize),
 }
 
-/// One harm.
+/// A fault. Checkers match the `Debug` names of some variants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
     /// The server's process or machine dies; it starts again at the end.
@@ -46,111 +47,109 @@ pub enum Fault {
     ShutDown(Who),
     /// SIGSTOP, SIGCONT at the end.
     FreezeServer(Who),
-    /// Its disk takes no writes.
+    /// The server's disk blocks all writes.
     StallServer(Who),
-    /// All its connections are taken.
+    /// The server reaches `max_connections`.
     SaturateServer(Who),
-    /// Its applier waits for a row lock.
+    /// The server's applier waits for a row lock.
     HoldApplier(Who),
-    /// A backup holds a lock there.
+    /// A backup holds a lock on the server.
     Backup(Who, BackupLock),
-    /// Somebody stops its receiver by hand, and starts it at the end.
+    /// An operator stops the receiver, and starts it at the end.
     StopReceiver(Who),
-    /// Somebody writes to a replica past `read_only`.
+    /// A privileged client writes to a replica despite `read_only`.
     WriteErrant(Who),
-    /// Somebody makes the semi-sync time-out finite.
+    /// An operator makes the semi-sync timeout finite.
     SemiSyncTimeout(Who),
-    /// Another server answers at its address; at the end it is back.
+    /// An impostor takes over the server's address until the end.
     Stranger(Who, Guise),
-    /// Two replicas stand at each other's address until the end.
+    /// Two replicas swap addresses until the end.
     SwapServers(Who, Who),
     /// The node's process dies; it starts again at the end.
     KillNode(WhoNode),
     /// SIGSTOP, SIGCONT at the end.
     PauseNode(WhoNode),
-    /// The node's machine sleeps.
+    /// The node's machine is suspended.
     SuspendNode(WhoNode),
-    /// Its wall clock is set, by hours.
+    /// The node's wall clock jumps by this many hours.
     SetWall(WhoNode, i64),
-    /// Its disk is slow, up to so many milliseconds an entry.
+    /// The node's disk takes up to this many milliseconds per entry.
     SlowDisk(WhoNode, u64),
-    /// A start of a recovery comes to its Raft so many milliseconds after it was decided on: the thread that carries it is
-    /// held up, and other proposals overtake it.
+    /// Recovery starts reach the node's Raft this many milliseconds late, so other proposals overtake them.
     HoldStarts(WhoNode, u64),
-    /// It loses its data directory and comes back with another, under its old id; then it is replaced under a new one.
+    /// The node loses its data directory and returns with an empty one under its old id. It is then replaced
+    /// under a new id.
     WipeNode(WhoNode),
-    /// It is taken out and another put in.
+    /// The node is replaced by a new one.
     ReplaceNode(WhoNode),
-    /// No other node reaches it, nor it them.
+    /// The node is partitioned from all other nodes.
     IsolateNode(WhoNode),
-    /// One way between two nodes.
+    /// Packets from the first node to the second are dropped.
     CutNodes(WhoNode, WhoNode),
-    /// A node's way to a server.
+    /// Packets from the node to the server are dropped.
     CutNodeServer(WhoNode, Who),
-    /// A server's way to a node: what it says does not arrive.
+    /// Packets from the server to the node are dropped.
     CutServerNode(Who, WhoNode),
-    /// A majority of the nodes loses the server; its replicas do not.
+    /// A majority of the nodes cannot reach the server, but its replicas can.
     CutMajority(Who),
-    /// A replica and the server it replicates from, both ways.
+    /// Packets between two servers are dropped in both directions.
     CutServers(Who, Who),
-    /// A server and everybody.
+    /// The server is partitioned from everything.
     IsolateServer(Who),
-    /// Two servers and everybody but each other and the clients.
+    /// Two servers can reach only each other and the clients.
     Aside(Who, Who),
-    /// A datacenter and the rest.
+    /// A datacenter is partitioned from the rest.
     CutDatacenter(u8),
-    /// So many percent of everything are lost.
+    /// This percentage of all packets is lost.
     Loss(u64),
-    /// Everything takes longer, milliseconds.
+    /// All packets are delayed by this many milliseconds.
     Delay(u64),
-    /// A server and everybody, up and down with this period, milliseconds.
+    /// All of the server's links go down and up, changing at this interval in milliseconds.
     FlapServer(Who, u64),
-    /// A node's way to a server, up and down.
+    /// The link between a node and a server goes down and up.
     FlapNodeServer(WhoNode, Who, u64),
     /// No node reaches any other.
     Apart,
-    /// Of Raft itself (tier B).
+    /// A fault in Raft itself (tier B).
     Raft(RaftFault),
 }
 
-/// When it comes.
+/// When a fault starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
-    /// At this true time.
+    /// At this simulated time.
     At(u64),
-    /// So long after a recovery has reached this point for the first time.
+    /// This many milliseconds after a recovery first reaches the point.
     After(Point, u64),
 }
 
 /// A point in a recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Point {
-    /// Its start is proposed.
+    /// The start is proposed.
     Proposed,
-    /// Its start is committed.
+    /// The start is committed.
     Started,
     /// A step of this name begins.
     Step(&'static str),
-    /// The candidate is fixed.
+    /// The candidate is chosen.
     Decided,
     /// Past the point of no return.
     Intent,
-    /// Published.
+    /// The new primary is published.
     Published,
 }
 
-/// A fault of a run.
+/// A scheduled fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
-    /// When it comes.
     pub when: When,
-    /// How long it lasts, milliseconds.
+    /// Duration of the fault.
     pub for_ms: u64,
-    /// What it is.
     pub fault: Fault,
 }
 
-/// How a fault in force is undone; returns whether it met something.
+/// Reverts an active fault and returns whether the fault had an effect.
 pub type Undo = Box<dyn FnOnce(&mut World) -> bool + Send>;
 
 /// The faults of a run.
@@ -158,9 +157,9 @@ pub type Undo = Box<dyn FnOnce(&mut World) -> bool + Send>;
 pub struct Faults {
     waiting: Vec<(usize, Planned)>,
     undo: Vec<(usize, Undo)>,
-    /// How many took effect.
+    /// Number of faults that had an effect.
     pub took: usize,
-    /// Which kinds did, for the summary.
+    /// The kinds of fault that had an effect, for the summary.
     pub kinds: std::collections::BTreeSet<String>,
     over: bool,
 }
@@ -176,7 +175,7 @@ impl World {
         }
     }
 
-    /// A recovery has reached a point: faults that wait for it come.
+    /// Schedules the faults that wait for a recovery to reach `point`.
     pub fn point_reached(&mut self, point: Point) {
         let meets =
             |(_, planned): &mut (usize, Planned)| matches!(planned.when, When::After(at, _) if at == point);
@@ -217,7 +216,7 @@ impl World {
         took
     }
 
-    /// Everything is well from now on: whoever is down starts, whoever is stopped goes on.
+    /// Ends all faults, restarts every server and node that is down, and resumes those that are stopped.
     pub fn heal_everything(&mut self) {
         self.faults.over = true;
         self.faults.waiting.clear();
@@ -241,7 +240,7 @@ impl World {
         self.tell_of("EVERYTHING IS HEALED");
     }
 
-    /// The server that plays this part.
+    /// Returns the server that the selector currently refers to.
     pub fn who(&self, who: Who) -> Option<ServerNo> {
         let count = self.fleet.servers().len();
         let primary = self.primary();
@@ -255,7 +254,7 @@ impl World {
         }
     }
 
-    /// The primary on record.
+    /// Returns the recorded primary.
     pub fn primary(&self) -> Option<ServerNo> {
         let cluster = self.group.state.clusters.values().next()?;
         self.server_at(&cluster.primary_member()?.address)
@@ -364,7 +363,8 @@ impl World {
         }
     }
 
-    /// A person starts a receiver again that he stopped; while a recovery runs he waits: it may rest on that receiver standing.
+    /// Restarts a receiver as an operator would, waiting for any running recovery, which may depend on it
+    /// being stopped.
     pub fn person_starts_receiver(&mut self, no: ServerNo) {
         let busy = self.group.state.clusters.values().any(|cluster| cluster.slot.is_some());
         if busy {
@@ -439,7 +439,7 @@ impl World {
         let one = |no: ServerNo| Select::One(End::Server(no.0));
         let node = |id: u64| Select::One(End::Node(id));
         let both = |a: Select, b: Select| vec![(a.clone(), b.clone()), (b, a)];
-        let ways = match fault {
+        let links = match fault {
             Fault::IsolateNode(who) => both(node(self.who_node(who)?), Select::Nodes),
             Fault::CutNodes(a, b) => vec![(node(self.who_node(a)?), node(self.who_node(b)?))],
             Fault::CutNodeServer(a, b) => vec![(node(self.who_node(a)?), one(self.who(b)?))],
@@ -447,8 +447,8 @@ impl World {
             Fault::CutMajority(who) => {
                 let server = one(self.who(who)?);
                 let voters: Vec<u64> = self.group.state.voters.keys().copied().collect();
-                let most = voters.len() / 2 + 1;
-                voters.into_iter().take(most).flat_map(|id| both(node(id), server.clone())).collect()
+                let majority = voters.len() / 2 + 1;
+                voters.into_iter().take(majority).flat_map(|id| both(node(id), server.clone())).collect()
             }
             Fault::CutServers(a, b) => both(one(self.who(a)?), one(self.who(b)?)),
             Fault::IsolateServer(who) => both(one(self.who(who)?), Select::All),
@@ -464,16 +464,16 @@ impl World {
             Fault::Loss(percent) => return self.harm_all(Harm::Loss(percent)),
             Fault::Delay(ms) => return self.harm_all(Harm::Delay(ms)),
             Fault::FlapServer(who, period) => {
-                let ways = both(one(self.who(who)?), Select::All);
-                return Some(self.flap(ways, period));
+                let links = both(one(self.who(who)?), Select::All);
+                return Some(self.flap(links, period));
             }
             Fault::FlapNodeServer(a, b, period) => {
-                let ways = both(node(self.who_node(a)?), one(self.who(b)?));
-                return Some(self.flap(ways, period));
+                let links = both(node(self.who_node(a)?), one(self.who(b)?));
+                return Some(self.flap(links, period));
             }
-            other => unreachable!("{other:?} harms no way"),
+            other => unreachable!("{other:?} is not a network fault"),
         };
-        Some(self.cut(ways))
+        Some(self.cut(links))
     }
 
     fn harm_all(&mut self, harm: Harm) -> Option<Undo> {
@@ -481,15 +481,15 @@ impl World {
         Some(Box::new(move |world| world.heal(rule) > 0))
     }
 
-    pub fn cut(&mut self, ways: Vec<(Select, Select)>) -> Undo {
-        let rules: Vec<u64> = ways.into_iter().map(|(a, b)| self.harm(a, b, Harm::Cut)).collect();
+    pub fn cut(&mut self, links: Vec<(Select, Select)>) -> Undo {
+        let rules: Vec<u64> = links.into_iter().map(|(a, b)| self.harm(a, b, Harm::Cut)).collect();
         Box::new(move |world| rules.into_iter().map(|rule| world.heal(rule)).sum::<u64>() > 0)
     }
 
-    fn flap(&mut self, ways: Vec<(Select, Select)>, period: u64) -> Undo {
+    fn flap(&mut self, links: Vec<(Select, Select)>, period: u64) -> Undo {
         let on = std::sync::Arc::new(std::sync::Mutex::new((true, 0)));
         let shared = on.clone();
-        self.flap_down(ways, period, shared);
+        self.flap_down(links, period, shared);
         Box::new(move |_| {
             let mut shared = on.lock().expect(super::world::POISON);
             shared.0 = false;
@@ -499,23 +499,23 @@ impl World {
 
     fn flap_down(
         &mut self,
-        ways: Vec<(Select, Select)>,
+        links: Vec<(Select, Select)>,
         period: u64,
         shared: std::sync::Arc<std::sync::Mutex<(bool, u64)>>,
     ) {
         if !shared.lock().expect(super::world::POISON).0 {
             return;
         }
-        let undo = self.cut(ways.clone());
+        let undo = self.cut(links.clone());
         self.after(period, move |world| {
             let met = undo(world);
             shared.lock().expect(super::world::POISON).1 += u64::from(met);
-            world.after(period, move |world| world.flap_down(ways, period, shared));
+            world.after(period, move |world| world.flap_down(links, period, shared));
         });
     }
 
     /// Returns whether a server restarted with a configuration file that voids the guarantee, and the reconciler has not yet
-    /// restored its semi-sync. A server that boots read-only is no such case unless a person had to make it writable.
+    /// restored its semi-sync. A server that boots read-only is no such case unless an operator had to make it writable.
     pub fn forgot_semi_sync(&self, no: ServerNo) -> bool {
         let server = self.fleet.server(no);
         let waits = server.semi.source_enabled && server.semi.source.timeout_ms == TIMEOUT_MAX_MS;
@@ -523,7 +523,7 @@ impl World {
         self.restarted.contains(&no) && !waits && (!server.spec.config.read_only || may_have_lost)
     }
 
-    /// Whether a server's process is up, whatever keeps it from answering.
+    /// Returns whether a server's process is up, even if it cannot respond.
     pub fn serves(&self, no: ServerNo) -> bool {
         self.fleet.server(no).runs()
     }

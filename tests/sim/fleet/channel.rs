@@ -9,35 +9,34 @@ use super::{log::Txn, statement::ChangeSource};
 /// A replication channel.
 #[derive(Debug)]
 pub struct Channel {
-    /// Its name, `""` for the default one.
+    /// The channel's name, `""` for the default channel.
     pub name: String,
-    /// Where from and how.
+    /// The source and the connection options.
     pub options: ChangeSource,
     /// Configured delay, milliseconds.
     pub delay_ms: u64,
     /// The source as last seen: `server_uuid` and `server_id`.
     pub seen: Option<(Option<String>, u32)>,
-    /// The receiver.
     pub receiver: Receiver,
-    /// Its last error.
+    /// The receiver's last error.
     pub receiver_error: Option<(u32, String)>,
     /// Whether the applier runs.
     pub applier_running: bool,
-    /// Its last error.
+    /// The applier's last error.
     pub applier_error: Option<(u32, String)>,
-    /// Received and not applied, each with when it came.
+    /// Transactions received but not applied, each with its arrival time.
     pub relay: VecDeque<(u64, Arc<Txn>)>,
     /// MySQL: `Retrieved_Gtid_Set`. MariaDB: `Gtid_IO_Pos`.
     pub received: GtidSet,
     /// When the transaction at the head of the relay log will have been applied.
     pub apply_at: Option<u64>,
-    /// Bytes read, as entries of the source's history.
+    /// Read position, counted in entries of the source's binlog.
     pub read: usize,
-    /// The same of what was applied.
+    /// Applied position, in the same unit.
     pub applied: usize,
-    /// Whether the receiver was told to be a semi-sync one when it connected.
+    /// Whether semi-sync was enabled when the receiver connected.
     pub semi_sync: bool,
-    /// The quiet side of the stream.
+    /// Heartbeat state of the stream.
     pub flow: Flow,
 }
 
@@ -46,16 +45,16 @@ pub struct Channel {
 pub enum Receiver {
     /// Not running.
     Stopped,
-    /// It will dial then.
+    /// Waiting to connect at this time.
     Waiting(u64),
-    /// It dials, over this stream, until then.
+    /// Connecting, with the stream number and the deadline.
     Dialling(u64, u64),
     /// Connected over this stream.
     Running(u64),
 }
 
 impl Receiver {
-    /// The stream it has.
+    /// Returns the stream number, if connecting or connected.
     pub fn stream(self) -> Option<u64> {
         match self {
             Self::Dialling(stream, _) | Self::Running(stream) => Some(stream),
@@ -64,11 +63,11 @@ impl Receiver {
     }
 }
 
-/// Heartbeats of a stream, counted when somebody asks. While the flow is on, one comes each period after the last
-/// event, and nothing needs to happen for it.
+/// The heartbeats of a stream, computed on demand rather than scheduled. While `on` is set, one arrives every
+/// period after the last event.
 #[derive(Debug, Clone, Default)]
 pub struct Flow {
-    /// Whether heartbeats arrive as things are.
+    /// Whether heartbeats currently get through.
     pub on: bool,
     /// Period, milliseconds.
     pub period_ms: u64,
@@ -78,25 +77,25 @@ pub struct Flow {
     pub count: u64,
     /// When the last one came.
     pub last_ms: Option<u64>,
-    /// When anything came last.
+    /// When the last event or heartbeat arrived.
     pub heard_ms: u64,
 }
 
 impl Flow {
-    /// A fresh connection.
+    /// Records a new connection.
     pub fn connected(&mut self, now_ms: u64, period_ms: u64) {
         self.period_ms = period_ms;
         self.heard(now_ms);
     }
 
-    /// An event came: the source's clock for heartbeats begins anew.
+    /// Records an event, which restarts the source's heartbeat timer.
     pub fn heard(&mut self, now_ms: u64) {
         self.settle(now_ms);
         self.heard_ms = now_ms;
         self.next_ms = now_ms + self.period_ms;
     }
 
-    /// A heartbeat came.
+    /// Records a heartbeat.
     pub fn beat(&mut self, now_ms: u64) {
         self.heard(now_ms);
         self.count += 1;
@@ -118,7 +117,7 @@ impl Flow {
 }
 
 impl Channel {
-    /// A channel that CHANGE made.
+    /// Creates a stopped channel, as `CHANGE REPLICATION SOURCE` does.
     pub fn new(name: &str, options: ChangeSource, nothing: GtidSet) -> Self {
         Self {
             name: name.to_owned(),
@@ -139,7 +138,7 @@ impl Channel {
         }
     }
 
-    /// Both threads stand.
+    /// Returns whether both threads are stopped.
     pub fn stands(&self) -> bool {
         self.receiver == Receiver::Stopped && !self.applier_running
     }
