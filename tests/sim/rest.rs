@@ -1,8 +1,9 @@
-//! When a healed run has come to rest. What would follow is heartbeats, probes and clients' writes, and is not played.
+//! Detects that a healed run is quiescent, so that it can end early. Only heartbeats, probes and client
+//! writes would follow.
 //!
-//! Nothing but acknowledged writes has happened for ten seconds: no log entry, no election, no step and no statement of one,
-//! no operator's answer, nothing a person does; no standing order or witness waits for anything; each replica
-//! follows; and the run would pass as converged without any excuse. A run that does not come to rest is played to its end.
+//! A run is quiescent if nothing but acknowledged writes has happened for ten seconds, no rejoin task or
+//! canary restart is pending, and the strict convergence check passes. Otherwise it runs to its scheduled
+//! end.
 
 use quorate::core::structure::orders::OrderStage;
 
@@ -12,21 +13,20 @@ use super::{
     world::World,
 };
 
-/// For so long nothing may have happened, milliseconds. Longer than anything pauses that goes on by itself: packets are sent
-/// again after 1.6 s, steps tried again after 2 s, nodes ask each other every 10 s.
+/// Required quiet period. It is at least as long as any automatic retry: packets are retransmitted after 1.6
+/// s, steps are retried after 2 s, and nodes poll each other every 10 s.
 const REST_MS: u64 = 10_000;
-/// A client was served as lately as this, milliseconds.
+/// A client write must have been acknowledged within this time.
 const SERVED_MS: u64 = 2_000;
 
 impl World {
-    /// Notes when anything happened but what goes on in a world at rest.
+    /// Records the time of any event that does not occur in a quiescent run.
     pub fn stir_by(&mut self, event: &Event) {
         if !matches!(event, Event::Acknowledged { .. } | Event::Compared { .. }) {
             self.stirred_at = self.now;
         }
     }
 
-    /// Whether it is at rest.
     pub fn is_at_rest(&self) -> bool {
         let state = &self.group.state;
         let waits = |stage: &OrderStage| !matches!(stage, OrderStage::Quarantined { .. });

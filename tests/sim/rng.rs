@@ -1,12 +1,13 @@
-//! The only source of chance: xoshiro256++, written out here so that a seed means the same history whatever version of
-//! a library is linked.
+//! The only source of randomness: xoshiro256++, implemented here so that a seed produces the same run
+//! whatever library versions are linked.
 
-/// A generator; each subject of a run has one of its own, so that a change in one leaves the others' choices alone.
+/// A random generator. Each aspect of a run has its own, so that changing one does not affect the others'
+/// choices.
 #[derive(Debug, Clone)]
 pub struct Rng([u64; 4]);
 
 impl Rng {
-    /// The generator of `subject` in the run of `seed`.
+    /// Creates the generator for `subject` in the run of `seed`.
     pub fn new(seed: u64, subject: &str) -> Self {
         let mut mixed = subject.bytes().fold(seed ^ 0x9e37_79b9_7f4a_7c15, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3).rotate_left(17)
@@ -14,7 +15,7 @@ impl Rng {
         Self(std::array::from_fn(|_| split_mix(&mut mixed)))
     }
 
-    /// 64 bits.
+    /// Returns 64 random bits.
     pub fn bits(&mut self) -> u64 {
         let s = &mut self.0;
         let result = s[0].wrapping_add(s[3]).rotate_left(23).wrapping_add(s[0]);
@@ -28,20 +29,20 @@ impl Rng {
         result
     }
 
-    /// At least `low`, less than `high`.
+    /// Returns a number in `low..high`.
     pub fn range(&mut self, low: u64, high: u64) -> u64 {
         assert!(low < high, "an empty range");
         low + self.bits() % (high - low)
     }
 
-    /// True in `percent` of 100 cases.
+    /// Returns `true` with a probability of `percent` %.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.range(0, 100) < percent
     }
 
-    /// One of them.
-    pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
-        &of[self.range(0, of.len() as u64) as usize]
+    /// Returns a random item.
+    pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.range(0, items.len() as u64) as usize]
     }
 }
 

@@ -1,4 +1,4 @@
-//! One run: builds the world of a scenario, lets it live through its faults, heals it, and asks every check.
+//! One run: builds a scenario's world, injects its faults, heals everything, and runs the final checks.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -27,17 +27,15 @@ use super::{
     world::{Sim, World},
 };
 
-/// How often a healed run is looked at, whether it is at rest, milliseconds.
+/// How often a healed run is checked for quiescence.
 const LOOK_MS: usize = 1_000;
 /// The run's one cluster.
 const CLUSTER: &str = "c-1";
 
-/// What a run brought.
+/// The result of a run.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// Which.
     pub seed: u64,
-    /// Promises that were not kept.
     pub violations: Vec<Violation>,
     /// Simulated time, milliseconds.
     pub simulated_ms: u64,
@@ -45,13 +43,13 @@ pub struct Report {
     pub faults: usize,
     /// Interesting states.
     pub counts: Counts,
-    /// Everything that happened, a line each.
+    /// The timeline, one line per event.
     pub lines: Vec<String>,
     /// Polls of tasks.
     pub polls: u64,
 }
 
-/// Runs a scenario. `keep`: with the lines of what happened; without, only where a promise was broken.
+/// Runs a scenario. The report includes the timeline if `keep` is set or a check failed.
 pub fn run(seed: u64, scenario: &Scenario, keep: bool) -> Report {
     let runtime = Clock::runtime(scenario.tier);
     let sim = runtime.block_on(async {
@@ -85,8 +83,8 @@ pub fn run(seed: u64, scenario: &Scenario, keep: bool) -> Report {
     }
 }
 
-/// Until its end, or until it has come to rest after the faults. Tier B's is played in full: its own log of proposals and
-/// barriers never rests.
+/// Simulates until the scheduled end, or until the run is quiescent after the faults. Tier B always runs to
+/// the end, because its proposals and barriers never stop.
 async fn live(sim: &Sim, scenario: &Scenario) {
     if scenario.tier == Tier::A {
         for at in (scenario.faulty_until..scenario.end).step_by(LOOK_MS) {
@@ -133,13 +131,13 @@ fn build(world: &mut World, scenario: &Scenario) {
     world.plan_faults(scenario.faults.clone());
     for (at, operation) in scenario.operations.clone() {
         world.at(at, move |world| {
-            let again = world.rng.chance(30);
-            world.operate(operation, again);
+            let send_twice = world.rng.chance(30);
+            world.operate(operation, send_twice);
         });
     }
     world.at(scenario.faulty_until, World::heal_everything);
     for after in [500, 3_000, 20_000, 30_000, 40_000] {
-        // What a person does when all is well again.
+        // An operator cleans up after the faults.
         world.at(scenario.faulty_until + after, World::calm_down);
     }
 }
@@ -176,12 +174,12 @@ fn build_servers(world: &mut World, scenario: &Scenario) {
     }
 }
 
-/// The name that Quorate has for a server.
+/// Returns the id that Quorate uses for a server.
 pub fn server_id(spec: &ServerSpec) -> ServerId {
     ServerId(spec.uuid.clone().unwrap_or_else(|| format!("mdb-{}", spec.server_id)))
 }
 
-/// Takes the cluster under care and sets the policy, as an operator would; tried until it is done.
+/// Sets the policy and adopts the cluster as an operator would, retrying until both succeed.
 async fn adopt(sim: Sim, scenario: Scenario) {
     let members: Vec<Member> = sim.with(|world| {
         let member = |(at, plan): (usize, &super::scenario::ServerPlan)| {
@@ -228,7 +226,7 @@ async fn adopt(sim: Sim, scenario: Scenario) {
             let Some((tasks, actors)) = leader else { continue };
             let request = Some(format!("setup-{number}"));
             match tasks.serve(actors.tools.group.submit(change.clone(), "setup", request)).await {
-                Some(Ok((_, Outcome::Refused(refusal)))) => panic!("the set-up is refused: {refusal}"),
+                Some(Ok((_, Outcome::Refused(refusal)))) => panic!("the setup was refused: {refusal}"),
                 Some(Ok(_)) => break,
                 Some(Err(_)) | None => {}
             }
@@ -237,7 +235,8 @@ async fn adopt(sim: Sim, scenario: Scenario) {
 }
 
 impl World {
-    /// After the faults, what a person does: acknowledges, lifts what was forbidden.
+    /// Does what an operator would after the faults: re-enables recoveries, acknowledges them, and acts on
+    /// alerts.
     fn calm_down(&mut self) {
         for operation in [
             Operation::Recoveries(true),
@@ -254,53 +253,60 @@ impl World {
         self.choose_the_loss();
     }
 
-    /// An old primary that lost what it wrote is not opened again: the record says so, and to promote another, or to open it
-    /// by hand.
+    /// Resolves a rollback that refuses to unfence an old primary that lost writes. The operator forces a
+    /// failover or, if that was already tried, makes the server writable manually.
     fn choose_the_loss(&mut self) {
-        let said = |recovery: &Recovery| {
+        let refuses_unfence = |recovery: &Recovery| {
             recovery.running()
-                && recovery.steps.iter().any(|s| s.step == "unfence" && s.outcome.contains("it lacks"))
+                && recovery
+                    .steps
+                    .iter()
+                    .any(|s| s.step == "unfence" && s.outcome.contains("has lost the required transactions"))
         };
-        let Some(recovery) = self.group.state.recoveries.values().find(|recovery| said(recovery)) else {
+        let Some(recovery) = self.group.state.recoveries.values().find(|recovery| refuses_unfence(recovery))
+        else {
             return;
         };
         let (tried, old) = (recovery.kind == Kind::Forced, recovery.old_primary.address.clone());
         match self.fleet.server_at(&old).filter(|_| tried) {
-            // Nobody could be promoted.
+            // The forced failover found no candidate.
             Some(no) => {
                 self.fleet.set_read_only(no, false, self.now);
-                self.tell_of(format!("a person sets read_only=false on server {}", no.0));
+                self.tell_of(format!("an operator sets read_only=false on server {}", no.0));
             }
             None => self.operate(Operation::Force, false),
         }
     }
 
-    /// A recovery that was given up says which replicas it could not set going again.
+    /// Restarts or repoints the replicas that an aborted recovery reports as not rolled back.
     fn set_going(&mut self) {
         let state = &self.group.state;
         if state.clusters.values().any(|cluster| cluster.slot.is_some()) {
             return;
         }
-        let said = state.recoveries.values().filter_map(|r| r.reason.split_once("could not be undone"));
-        let said: Vec<String> = said.map(|(_, what)| what.to_owned()).collect();
+        let not_rolled_back =
+            state.recoveries.values().filter_map(|r| r.reason.split_once("not rolled back"));
+        let not_rolled_back: Vec<String> = not_rolled_back.map(|(_, what)| what.to_owned()).collect();
         for no in (0..self.fleet.servers().len()).map(ServerNo) {
             let server = self.fleet.server(no);
             let address = server.spec.address.to_string();
             let stopped = server.channels.iter().any(|channel| channel.receiver.stream().is_none());
-            let named = said.iter().any(|what| what.contains(&address));
+            let named = not_rolled_back.iter().any(|what| what.contains(&address));
             if server.runs() && stopped && named && self.primary() != Some(no) {
                 self.fleet.start_threads(no, Thread::Receiver, self.now);
-                self.tell_of(format!("a person starts the receiver of server {}", no.0));
+                self.tell_of(format!("an operator starts the receiver of server {}", no.0));
             }
             let point = format!("point on {address} ");
             let primary = self.primary().filter(|primary| *primary != no);
-            if let Some(primary) = primary.filter(|_| said.iter().any(|what| what.contains(&point))) {
+            if let Some(primary) =
+                primary.filter(|_| not_rolled_back.iter().any(|what| what.contains(&point)))
+            {
                 self.point_back(no, primary);
             }
         }
     }
 
-    /// Where nothing that was received would be thrown away.
+    /// Points a replica back to the primary, unless that would discard relay log.
     fn point_back(&mut self, no: ServerNo, primary: ServerNo) {
         let server = self.fleet.server(no);
         let source = &self.fleet.server(primary).spec.address;
@@ -309,7 +315,7 @@ impl World {
             let heartbeat_ms = self.group.state.policy.heartbeat_ms;
             self.fleet.stop_threads(no, Thread::Both, self.now);
             self.fleet.follow(no, primary, heartbeat_ms, 1);
-            self.tell_of(format!("a person points server {} back at server {}", no.0, primary.0));
+            self.tell_of(format!("an operator points server {} back to server {}", no.0, primary.0));
         }
     }
 
@@ -327,7 +333,7 @@ impl World {
             let receives = server.channels.iter().any(|channel| channel.receiver.stream().is_some());
             if waits && receives && !server.semi.replica_enabled && self.primary() != Some(no) {
                 self.fleet.let_acknowledge(no, self.now);
-                self.tell_of(format!("a person makes server {} a semi-sync replica", no.0));
+                self.tell_of(format!("an operator makes server {} a semi-sync replica", no.0));
             }
         }
     }
@@ -348,7 +354,7 @@ impl World {
         for no in (0..self.fleet.servers().len()).map(ServerNo).filter(|no| *no != primary) {
             if self.serves(no) && !self.fleet.server(no).switches.read_only {
                 self.fleet.set_read_only(no, true, self.now);
-                self.tell_of(format!("a person sets read_only=true on server {}", no.0));
+                self.tell_of(format!("an operator sets read_only=true on server {}", no.0));
             }
         }
     }
@@ -372,11 +378,11 @@ impl World {
         let ordered = state.orders.values().any(|order| order.target.server == member.server);
         if is_doubtful && !ordered && self.restarted.contains(&no) && server.switches.read_only {
             self.fleet.set_read_only(no, false, self.now);
-            self.tell_of(format!("a person sets read_only=false on server {}", no.0));
+            self.tell_of(format!("an operator sets read_only=false on server {}", no.0));
         }
     }
 
-    /// The end of a run: states are compared, every check says its last word.
+    /// Ends a run: compares every node's state with the log's and runs the final checks.
     fn settle(&mut self) {
         let nodes: Vec<u64> = self.nodes.keys().copied().collect();
         for node in nodes {
@@ -386,9 +392,9 @@ impl World {
     }
 }
 
-/// States of servers, for a reader.
+/// Returns a human-readable description of each server's state.
 pub fn servers_in_words(world: &World) -> BTreeMap<usize, String> {
-    let say = |(at, server): (usize, &super::fleet::SimServer)| {
+    let describe = |(at, server): (usize, &super::fleet::SimServer)| {
         let channels: Vec<String> = server
             .channels
             .iter()
@@ -404,5 +410,5 @@ pub fn servers_in_words(world: &World) -> BTreeMap<usize, String> {
         );
         (at, state)
     };
-    world.fleet.servers().iter().enumerate().map(say).collect()
+    world.fleet.servers().iter().enumerate().map(describe).collect()
 }

@@ -1,29 +1,29 @@
-//! What a run is made of: topology, policy, faults, operators. Plain values, made by `generate` from a seed or told by
-//! hand in `stories`.
+//! The description of a run: topology, policy, faults and operator requests. `generate` derives these plain
+//! values from a seed.
 
 use quorate::model::{policy::Policy, server::Flavor};
 
 use super::{config_files::SemiSyncLines, fault::Planned, operator::Operation, raft::Timing, real::Tier};
 
-/// What a run is about.
+/// The kind of scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Everything at once.
+    /// All kinds of fault, mixed.
     Storm,
-    /// Nothing but the view of the nodes, or of one direction, is harmed, and the primary's replicas hear it all the time:
-    /// nothing may be failed over.
+    /// Faults affect only the nodes' view, or one direction of a link, and the replicas always receive from
+    /// the primary. No failover may happen.
     Observers,
-    /// One link goes up and down for the whole time: one promotion at most.
+    /// One link flaps throughout. At most one promotion may happen.
     Flap,
 }
 
 impl Kind {
-    /// By its name.
+    /// Parses a name from the command line.
     pub fn named(name: &str) -> Option<Self> {
         [Self::Storm, Self::Observers, Self::Flap].into_iter().find(|kind| kind.name() == name)
     }
 
-    /// As it is asked for.
+    /// Returns the name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Storm => "storm",
@@ -33,17 +33,16 @@ impl Kind {
     }
 }
 
-/// Which of the scenarios that a seed may mean.
+/// The options that, together with a seed, determine a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sort {
-    /// Of which tier.
     pub tier: Tier,
-    /// All of this kind; `None`: of each as many as `generate` says.
+    /// A fixed kind, or `None` to let `generate` choose.
     pub kind: Option<Kind>,
 }
 
 impl Sort {
-    /// As it is asked for.
+    /// Returns the command-line arguments that select these options.
     pub fn args(self) -> Vec<&'static str> {
         let kind = self.kind.into_iter().flat_map(|kind| ["--kind", kind.name()]);
         ["--tier", self.tier.name()].into_iter().chain(kind).collect()
@@ -53,24 +52,22 @@ impl Sort {
 /// A node.
 #[derive(Debug, Clone)]
 pub struct NodePlan {
-    /// Where it stands.
     pub datacenter: u8,
     /// Parts per million by which its clock is fast.
     pub drift: i64,
-    /// Up to this between a commit and its application, milliseconds.
+    /// Maximum delay between committing and applying an entry.
     pub apply_lag_ms: u64,
-    /// Up to this until an entry is on disk, milliseconds.
+    /// Maximum time to sync an entry to disk.
     pub sync_ms: u64,
 }
 
 /// A server.
 #[derive(Debug, Clone)]
 pub struct ServerPlan {
-    /// Where it stands.
     pub datacenter: u8,
-    /// Whom it replicates from at first.
+    /// Index of the initial source.
     pub source: Option<usize>,
-    /// How long its applier works at a transaction, milliseconds.
+    /// Time that the applier needs per transaction.
     pub apply_ms: u64,
     /// Whether its configuration file makes it read-only.
     pub read_only: bool,
@@ -80,37 +77,33 @@ pub struct ServerPlan {
     pub sync_binlog: u32,
 }
 
-/// All of it.
+/// Everything that defines a run.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// What it is about.
     pub kind: Kind,
-    /// Which Raft the nodes have.
+    /// Which Raft implementation the nodes use.
     pub tier: Tier,
     /// Nodes, numbered from 1.
     pub nodes: Vec<NodePlan>,
-    /// Dialect.
     pub flavor: Flavor,
     /// Servers; the first is the primary.
     pub servers: Vec<ServerPlan>,
     /// Acknowledgements a commit waits for.
     pub semi_sync: Option<u32>,
-    /// Policy.
     pub policy: Policy,
     /// Timings of the group.
     pub timing: Timing,
-    /// One way within a datacenter, between two, and up to this on top, milliseconds.
+    /// One-way latency within a datacenter, latency between datacenters, and maximum jitter.
     pub ways_ms: (u64, u64, u64),
-    /// Entries between snapshots, and kept behind one.
+    /// Number of entries between snapshots, and number kept after one.
     pub snapshot_every: (usize, usize),
-    /// When the faulty phase ends, true milliseconds.
+    /// When all faults end, in simulated milliseconds.
     pub faulty_until: u64,
     /// When the run ends.
     pub end: u64,
-    /// Faults.
     pub faults: Vec<Planned>,
-    /// Operators' wishes, with their times.
+    /// Operator requests, with their times.
     pub operations: Vec<(u64, Operation)>,
-    /// Pauses of the clients between two writes, milliseconds.
+    /// Each client's interval between writes, in milliseconds.
     pub clients: Vec<u64>,
 }

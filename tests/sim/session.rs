@@ -1,4 +1,4 @@
-//! A logged-in session of a node on a server, for steps and for single readings.
+//! A node's authenticated session on a server, used for steps and for one-off reads.
 
 use std::{
     sync::{Arc, Mutex},
@@ -14,38 +14,38 @@ use super::{
     world::{POISON, Sim},
 };
 
-/// Why there is no session, or no answer.
+/// Why a session could not be opened, or a request got no response.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Lost {
-    /// Nobody listens.
+    /// Nothing is listening.
     Refused,
-    /// A bounded wait ended without a word. What was asked may still happen.
+    /// A wait timed out. The request may still take effect.
     Silent(String),
     /// The server, or this node, ended the connection.
     Closed(String),
-    /// The server said no to the login.
+    /// The server rejected the login.
     TurnedAway(Dialled),
 }
 
 impl std::fmt::Display for Lost {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Refused => f.write_str("connection refused: nothing listens there"),
+            Self::Refused => f.write_str("connection refused: nothing is listening on that port"),
             Self::Silent(what) => write!(f, "no {what} in time"),
             Self::Closed(why) => write!(f, "connection closed: {why}"),
-            Self::TurnedAway(how) => write!(f, "turned away: {how:?}"),
+            Self::TurnedAway(how) => write!(f, "login rejected: {how:?}"),
         }
     }
 }
 
-/// The end of a session, however it comes; shared with whoever may cut it.
+/// Why a session ended, and the tasks waiting for that. Shared by all handles to the session.
 #[derive(Default)]
 struct Ending {
     over: Option<String>,
     waiting: Vec<oneshot::Sender<String>>,
 }
 
-/// What can cut a session, whoever uses it.
+/// A handle that can close a session while another task uses it.
 #[derive(Clone)]
 pub struct Cut {
     sim: Sim,
@@ -54,11 +54,11 @@ pub struct Cut {
 }
 
 impl Cut {
-    /// Ends the session; what was sent may still land.
+    /// Closes the session. Statements already sent may still be executed.
     pub fn cut(&self) {
         let line = self.line;
         self.sim.leave(move |world| world.hang_up(line));
-        finish(&self.end, "cut by this node");
+        finish(&self.end, "closed by this node");
     }
 
     /// Resolves when the session has ended.
@@ -72,7 +72,7 @@ impl Cut {
         async move { drop(rx.await) }
     }
 
-    /// Why it is over, if it is.
+    /// Returns why the session ended, if it has.
     pub fn over(&self) -> Option<String> {
         self.end.lock().expect(POISON).over.clone()
     }
@@ -98,7 +98,7 @@ impl Drop for SimSession {
 }
 
 impl SimSession {
-    /// Dials and logs in, within a bound.
+    /// Connects and logs in, with a timeout.
     pub async fn open(
         sim: &Sim,
         (node, boot): (u64, u64),
@@ -146,24 +146,24 @@ impl SimSession {
             Some(Ok(answer)) => Ok(answer),
             Some(Err(why)) => Err(Lost::Closed(why)),
             None => {
-                // As the real driver: not safe to go on with after a time-out.
+                // As with the real driver, a connection cannot be reused after a timeout.
                 self.cut.cut();
                 Err(Lost::Silent("answer".into()))
             }
         }
     }
 
-    /// What can cut it from elsewhere.
+    /// Returns a handle that can close the session.
     pub fn line(&self) -> Cut {
         self.cut.clone()
     }
 
-    /// Its connection.
+    /// Returns the number of the session's connection.
     pub fn line_no(&self) -> LineNo {
         self.cut.line
     }
 
-    /// Whether it can still be used.
+    /// Returns whether the session can still be used.
     pub fn is_open(&self) -> bool {
         self.cut.over().is_none()
     }

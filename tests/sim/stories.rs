@@ -1,9 +1,10 @@
-//! Bugs that seeds have found, told as sentences; each batch plays them first. A seed means the same history as long as
-//! `generate` does; who changes that looks for another seed that fails without the fix.
+//! Regression seeds: seeds that once found a bug, each with the expected behaviour. Every batch runs them
+//! first. A seed reproduces its run only while `generate` is unchanged. After changing it, find a new seed
+//! that fails without the fix.
 
 use super::real::Tier;
 
-/// Seed, and what it once showed.
+/// Returns the regression seeds of a tier, with their descriptions.
 pub fn stories(tier: Tier) -> Vec<(u64, &'static str)> {
     match tier {
         Tier::A => [BARE, WHOLE].concat(),
@@ -11,126 +12,166 @@ pub fn stories(tier: Tier) -> Vec<(u64, &'static str)> {
     }
 }
 
-/// Whether it is the seed of a story that is played without backups, wishes and faults that come together.
+/// Returns whether this regression seed runs without added backups, topology changes and fault combinations.
 pub fn is_bare(seed: u64) -> bool {
-    BARE.iter().any(|(told, _)| *told == seed)
+    BARE.iter().any(|(known, _)| *known == seed)
 }
 
 const WHOLE: &[(u64, &str)] = &[
-    (23030847, "an acker that does not answer is waited for while the old primary is seen to be back"),
-    (23063093, "a primary that is cut off and then dies has failed once, and one refusal is enough"),
-    (22078930, "a server that is being shut down when all is healed starts again"),
-    (22085962, "a machine that went dark does not send again what a cut had held up"),
+    (23030847, "an unresponsive semi-sync replica is waited for while the old primary is seen to be back"),
+    (
+        23063093,
+        "a primary that is partitioned and then dies counts as one failure, and needs only one refusal",
+    ),
+    (22078930, "a server that is shutting down when the faults end is restarted"),
+    (22085962, "a machine that lost power does not retransmit what a partition had held up"),
     (
         21076592,
-        "an old primary that returns while the candidate's disk stalls is fenced before a restarted acker finds it",
+        "an old primary that returns while the candidate's disk stalls is fenced before a restarted \
+         semi-sync replica reconnects to it",
     ),
-    (21056549, "no acker is moved below a replica that came back writable"),
+    (21056549, "no semi-sync replica is moved below a replica that came back writable"),
     (21010942, "a primary that was demoted as semi-sync ended can be promoted again"),
-    (21093489, "two moves side by side leave the primary its ackers"),
+    (21093489, "two concurrent moves leave the primary enough semi-sync replicas"),
     (
         21026676,
-        "a move that is taken back behind a failover ends below the new primary, also where the old one is back",
+        "a move that is rolled back after a failover ends below the new primary, even if the old one \
+         is back",
     ),
-    (21097226, "who was left behind, rejoined and then moved by a person stays there"),
-    (22027883, "a replica whose fence has come only as far as offline_mode is not called read-only"),
-    (22074190, "an old primary that was opened, wrote, and lost its power is not opened a second time"),
-    (22059587, "one of the second tier is pointed back at its own source"),
-    (22078013, "a demoted primary that boots writable is closed, though a replica in doubt still follows it"),
-    (22037079, "a wish is not planned on what servers said before a failover"),
-    (22031577, "an acker that a person stops behind the point of no return is pointed again"),
-    (21094670, "a primary and its lost source are not probed in circles"),
+    (
+        21097226,
+        "a replica that was left behind, rejoined and then moved by an operator stays where it was moved",
+    ),
+    (22027883, "a replica whose fence has only set offline_mode is not reported as read-only"),
+    (
+        22074190,
+        "an old primary that was unfenced, accepted writes and lost power is not unfenced a second time",
+    ),
+    (22059587, "a second-tier replica is pointed back to its own source"),
+    (
+        22078013,
+        "a demoted primary that boots writable is made read-only, although a replica in doubt still \
+         replicates from it",
+    ),
+    (22037079, "a topology change is not planned from facts read before a failover"),
+    (22031577, "a semi-sync replica that an operator stops after the point of no return is repointed again"),
+    (21094670, "a primary and its lost source are not probed in an endless loop"),
 ];
 
 const RAFT: &[(u64, &str)] = &[
     (22000972, "a snapshot that arrives is read on the simulation's one thread"),
-    (22000667, "a store whose sync has failed takes no vote, though its disk is well again"),
+    (22000667, "a store whose sync has failed accepts no vote, even after its disk has recovered"),
     (
         51,
-        "a node that was killed in a sync makes durable what it finds before it acknowledges it again, and loses none of it with the power",
+        "a node killed during a sync makes the surviving entries durable before acknowledging them, \
+         so a power loss keeps them",
     ),
-    (
-        2634,
-        "a leader whose office nobody takes when it hands it over gives it up, and the group has a leader again",
-    ),
+    (2634, "a leader whose leadership transfer is not taken up steps down, and the group elects a leader"),
     (
         2717,
-        "a candidate that lost and follows the winner of its term opens after a crash, whatever its mark says of its vote",
+        "a candidate that lost to another in its term starts after a crash, whatever vote its \
+         high-water mark records",
     ),
     (
         44177,
-        "operators whose node is killed while they ask it lose the connection, and wait in none of its memory (a fault of the rig)",
+        "an operator's request fails when the node serving it is killed, instead of waiting forever \
+         (harness bug)",
     ),
     (
         21828,
-        "whom a superseded recovery pointed at its candidate is pointed back when the next one is given up as well",
+        "replicas that a superseded recovery pointed to its candidate are pointed back when the next \
+         recovery aborts too",
     ),
-    (45893, "the same, of a request that was sent twice through a node that is killed"),
+    (45893, "a request sent twice fails when the node serving it is killed (harness bug)"),
 ];
 
 const BARE: &[(u64, &str)] = &[
-    (737, "a leader without a majority does not ask in circles to take a recovery over"),
+    (737, "a leader without a quorum does not propose a takeover in an endless loop"),
     (
         6751,
-        "a follower that is given a late snapshot keeps what it has acknowledged behind it (a fault of the model log)",
+        "a follower that receives an outdated snapshot keeps the later entries that it acknowledged \
+         (model log bug)",
     ),
-    (816, "the same, while the way between two nodes is cut one way"),
+    (816, "a follower keeps its acknowledged entries after an outdated snapshot during a one-way partition"),
     (
         2001415,
-        "what an earlier leader sends over a session that its successor has ended lands nowhere, though its permit still holds",
+        "statements that a former leader sends over a session killed by its successor have no \
+         effect, although its permit is valid",
     ),
-    (2133113, "the same, twelve seconds into a step whose answer was held up on the way"),
+    (
+        2133113,
+        "a former leader's statements over a killed session have no effect, twelve seconds into a \
+         step with a delayed response",
+    ),
     (
         1171,
-        "a candidate whose order to take writes lands after its recovery has failed is fenced, and only the next one takes writes",
+        "a candidate that becomes writable only after its recovery has failed is fenced, and only \
+         the next candidate accepts writes",
     ),
     (
         117064,
-        "a voter that does not know the last membership yet votes for a candidate that was added by it (a fault of the model log)",
+        "a voter that lacks the latest membership votes for a candidate that this membership added \
+         (model log bug)",
     ),
     (
         408969,
-        "a returned primary that is being pointed at a primary which is replaced meanwhile is compared with the next one, and pointed at that",
+        "if the primary is replaced during a rejoin, the rejoining server is compared with the new \
+         primary and pointed to it",
     ),
     (
         2106587,
-        "what an acker alone holds is not lost where the record does not count it yet, because another had answered at its address",
+        "transactions that only one semi-sync replica has are not lost when it is unrecorded because \
+         an impostor had its address",
     ),
     (
         2164100,
-        "an acker that is started twice within two seconds is not trusted for what it held in the first life",
+        "a semi-sync replica that restarts twice within two seconds is not assumed to have what it \
+         had before the first restart",
     ),
     (
         3000084,
-        "a failover ends when its primary is back and a majority calls it healthy, however long the drain may last",
+        "a failover aborts when the primary is back and a majority reports it healthy, however long \
+         the catch-up may take",
     ),
     (
         3003285,
-        "a node that takes its mark behind its successor's look for sessions sends nothing that was allowed before",
+        "a node that takes its session lock after its successor has checked for sessions sends \
+         nothing under an earlier permit",
     ),
     (
         4001501,
-        "a MariaDB replica that has passed a switchover it has not applied yet does not seem to lack what was written before",
+        "a MariaDB replica that has received but not applied a switchover does not appear to lack \
+         earlier transactions",
     ),
     (
         4069206,
-        "a candidate that was never detached receives nothing behind the comparison by which it is rejoined",
+        "a candidate that was never detached receives nothing after the comparison that decides its \
+         rejoin",
     ),
-    (6059625, "a node whose machine was suspended tells nobody what it knew before"),
+    (6059625, "a node whose machine was suspended does not report what it observed before the suspension"),
     (
         6066591,
-        "behind a drain of four seconds a primary that is back for long enough ends the failover, though nobody says anything new",
+        "after a catch-up of four seconds, a primary that has been back long enough aborts the \
+         failover even without new verdicts",
     ),
     (
         9065165,
-        "a MariaDB primary that lost all that it had written since its promotion is not opened when the failover is given up",
+        "a MariaDB primary that lost all its writes since its promotion is not unfenced when the \
+         failover aborts",
     ),
-    (9219343, "a leader whose machine was suspended finds what it was told before as old as it is"),
+    (
+        9219343,
+        "a leader whose machine was suspended counts the suspension towards the age of earlier verdicts",
+    ),
     (
         9204433,
-        "a MariaDB replica that received the newest rows behind a switchover, and has not applied up to it, is not called shrunk",
+        "a MariaDB replica that received rows after a switchover that it has not applied is not \
+         reported as having lost data",
     ),
-    (6054130, "an urgent round on a primary that is replaced meanwhile is no round on the next one"),
+    (
+        6054130,
+        "an urgent probe round on a primary that is replaced meanwhile does not count for the next primary",
+    ),
     (
         23338,
         "on MariaDB a replica whose applier stops again at once is re-pointed without stopping its receiver",

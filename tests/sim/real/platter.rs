@@ -1,9 +1,10 @@
-//! The disk of a node: what is written, what of it is durable, and what a crash leaves.
+//! A node's simulated disk: what is written, what is durable, and what survives a crash.
 //!
-//! Batches are written in one row over all trees. A process that dies leaves the first so many of those that were not
-//! synced (sled keeps the rest in its own memory), each whole; a machine that loses its power leaves fewer still, and of
-//! the mark's file, which has no order with them, the first so many writes, the next one perhaps torn. Which, the seed
-//! says. What survived a death without a sync is not durable by that: the next loss of power may take it.
+//! Batches form one sequence across all trees. A process crash keeps a prefix of the unsynced batches, each
+//! whole (sled holds the rest in its own memory). A power loss may keep a shorter prefix. Independently, it
+//! keeps a prefix of the writes to the high-water mark file, and may tear the next one. The seed decides the
+//! lengths. Data that survived a process crash unsynced is still not durable, and a later power loss may
+//! discard it.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,42 +17,42 @@ use quorate::raft::ports::{Batch, Pair, Tree, blank_mark};
 
 use crate::{rng::Rng, world::POISON};
 
-/// What is wrong with a disk.
+/// A disk fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trouble {
-    /// A sync fails, and nobody knows what was written.
+    /// Syncs fail, leaving it unknown what was written.
     Errors,
     /// Nothing more can be written.
     Full,
-    /// It is nearly full.
+    /// The disk is nearly full.
     Low,
 }
 
 /// How a process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
-    /// SIGKILL: the kernel keeps what it was given.
+    /// SIGKILL: the kernel keeps the writes that it has received.
     Process,
     /// The machine loses its power.
     Power,
 }
 
-/// What a crash took.
+/// What a crash discarded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lost {
     /// Batches that were written and not synced.
     pub batches: usize,
-    /// Among them one with a vote.
+    /// Whether one of those batches had a vote.
     pub vote: bool,
-    /// Among them entries of the log.
+    /// Number of log entries in those batches.
     pub entries: usize,
-    /// The mark's file holds a half-written slot.
+    /// Whether the high-water mark file has a half-written slot.
     pub torn: bool,
 }
 
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A batch that is not durable: what was there before.
+/// An unsynced batch, with the previous values needed to revert it.
 struct Written {
     tree: Tree,
     before: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -60,19 +61,19 @@ struct Written {
 struct Inner {
     trees: BTreeMap<Tree, Content>,
     unsynced: VecDeque<Written>,
-    /// So many of them a process left behind that was killed: the kernel has them.
+    /// Number of unsynced batches that a killed process left in the kernel's cache.
     with_kernel: usize,
-    /// So many of them are covered by the sync under way.
+    /// Number of unsynced batches that the running sync covers.
     syncing: Option<usize>,
     mark: Vec<u8>,
     mark_unsynced: Vec<(usize, Vec<u8>)>,
     mark_durable: Vec<u8>,
     trouble: Option<Trouble>,
-    /// Somebody has met it.
+    /// Whether an operation has run into the fault.
     met: bool,
 }
 
-/// See above. Shared by the node and the process that has it open.
+/// A simulated disk, shared by the node and the process that has it open.
 pub struct Platter {
     inner: Mutex<Inner>,
 }
@@ -99,44 +100,45 @@ impl Platter {
         self.inner.lock().expect(POISON)
     }
 
-    /// Something is wrong with it from now on, or nothing any more; whether anybody has met what was.
-    pub fn trouble(&self, trouble: Option<Trouble>) -> bool {
+    /// Sets or clears the disk fault. Returns whether an operation ran into the previous one.
+    pub fn trouble(&self, fault: Option<Trouble>) -> bool {
         let mut inner = self.lock();
-        inner.trouble = trouble;
+        inner.trouble = fault;
         std::mem::take(&mut inner.met)
     }
 
-    /// What is wrong with it.
+    /// Returns the current disk fault.
     pub fn troubled(&self) -> Option<Trouble> {
         self.lock().trouble
     }
 
-    /// What is wrong with it, for one who asks for its free space.
+    /// Returns the current disk fault for a free-space query, which counts as running into a full or nearly
+    /// full disk.
     pub fn room(&self) -> Option<Trouble> {
         let mut inner = self.lock();
         inner.met |= matches!(inner.trouble, Some(Trouble::Full | Trouble::Low));
         inner.trouble
     }
 
-    /// A value as it is written.
+    /// Returns a value, synced or not.
     pub fn get(&self, tree: Tree, key: &[u8]) -> Option<Vec<u8>> {
         self.lock().trees[&tree].get(key).cloned()
     }
 
-    /// Pairs as they are written.
+    /// Returns the key-value pairs in a range, synced or not.
     pub fn range(&self, tree: Tree, from: Bound<Vec<u8>>, to: Bound<Vec<u8>>) -> Vec<Pair> {
         let inner = self.lock();
         inner.trees[&tree].range((from, to)).map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 
-    /// Writes a batch, whole.
+    /// Writes a batch atomically.
     pub fn write(&self, tree: Tree, batch: Batch) -> io::Result<()> {
         let mut inner = self.lock();
         if inner.trouble == Some(Trouble::Full) {
             inner.met = true;
             return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on the simulated disk"));
         }
-        let content = inner.trees.get_mut(&tree).expect("all are there");
+        let content = inner.trees.get_mut(&tree).expect("every tree exists");
         let mut before = Vec::new();
         for (key, value) in batch.changes() {
             let old = match value {
@@ -149,14 +151,14 @@ impl Platter {
         Ok(())
     }
 
-    /// Bytes written.
+    /// Returns the total size of all keys and values.
     pub fn bytes(&self) -> u64 {
         let inner = self.lock();
         let pairs = inner.trees.values().flatten();
         pairs.map(|(key, value)| (key.len() + value.len()) as u64).sum()
     }
 
-    /// A value as a loss of power would leave it at the least; the mark's file aside.
+    /// Returns the last synced value of a key.
     pub fn durable(&self, tree: Tree, key: &[u8]) -> Option<Vec<u8>> {
         let inner = self.lock();
         let of_tree = inner.unsynced.iter().filter(|written| written.tree == tree);
@@ -167,7 +169,7 @@ impl Platter {
         }
     }
 
-    /// Whether a vote is among what is not durable.
+    /// Returns whether a vote is among the unsynced writes.
     pub fn writes_vote(&self) -> bool {
         let changes = |written: &Written| {
             written.tree == Tree::Meta && written.before.iter().any(|(key, _)| key == b"vote")
@@ -175,13 +177,13 @@ impl Platter {
         self.lock().unsynced.iter().any(changes)
     }
 
-    /// A sync begins: it covers what is written by now.
+    /// Begins a sync that covers everything written so far.
     pub fn begin_sync(&self) {
         let mut inner = self.lock();
         inner.syncing = Some(inner.unsynced.len());
     }
 
-    /// It ends; one that had no beginning covers all.
+    /// Completes a sync. Without a preceding `begin_sync`, it covers all writes.
     pub fn end_sync(&self) -> io::Result<()> {
         let mut inner = self.lock();
         let covered = inner.syncing.take().unwrap_or(inner.unsynced.len());
@@ -198,19 +200,19 @@ impl Platter {
         }
     }
 
-    /// The mark's file as it is written.
+    /// Returns the contents of the high-water mark file, synced or not.
     pub fn mark(&self) -> Vec<u8> {
         self.lock().mark.clone()
     }
 
-    /// Writes into the mark's file.
-    pub fn write_mark(&self, bytes: &[u8], place: usize) {
+    /// Writes into the high-water mark file.
+    pub fn write_mark(&self, bytes: &[u8], offset: usize) {
         let mut inner = self.lock();
-        inner.mark[place..place + bytes.len()].copy_from_slice(bytes);
-        inner.mark_unsynced.push((place, bytes.to_vec()));
+        inner.mark[offset..offset + bytes.len()].copy_from_slice(bytes);
+        inner.mark_unsynced.push((offset, bytes.to_vec()));
     }
 
-    /// Makes the mark's file durable.
+    /// Makes the high-water mark file durable.
     pub fn sync_mark(&self) -> io::Result<()> {
         let mut inner = self.lock();
         if inner.trouble == Some(Trouble::Errors) {
@@ -221,7 +223,7 @@ impl Platter {
         Ok(())
     }
 
-    /// The process that has it open is gone.
+    /// Simulates a crash of the process that has the disk open.
     pub fn crash(&self, how: Crash, rng: &mut Rng) -> Lost {
         let mut inner = self.lock();
         inner.syncing = None;
@@ -235,7 +237,7 @@ impl Platter {
         }
         inner.with_kernel = kept;
         if how == Crash::Power {
-            // What the disk has, it has.
+            // Whatever survived the power loss is durable.
             inner.unsynced.clear();
             inner.with_kernel = 0;
             lost.torn = inner.tear_mark(rng);
@@ -246,7 +248,7 @@ impl Platter {
 
 impl Inner {
     fn undo(&mut self, written: Written) {
-        let content = self.trees.get_mut(&written.tree).expect("all are there");
+        let content = self.trees.get_mut(&written.tree).expect("every tree exists");
         for (key, before) in written.before.into_iter().rev() {
             match before {
                 Some(value) => content.insert(key, value),
@@ -255,18 +257,18 @@ impl Inner {
         }
     }
 
-    /// Leaves the first so many writes of the mark's file; whether the next one is there in half.
+    /// Keeps a random prefix of the unsynced high-water mark writes. Returns whether the next write was torn.
     fn tear_mark(&mut self, rng: &mut Rng) -> bool {
         let writes = std::mem::take(&mut self.mark_unsynced);
         let kept = rng.range(0, writes.len() as u64 + 1) as usize;
         let mut content = self.mark_durable.clone();
-        for (place, bytes) in &writes[..kept] {
-            content[*place..place + bytes.len()].copy_from_slice(bytes);
+        for (offset, bytes) in &writes[..kept] {
+            content[*offset..offset + bytes.len()].copy_from_slice(bytes);
         }
         let torn = writes.get(kept).filter(|_| rng.chance(30));
-        if let Some((place, bytes)) = torn {
+        if let Some((offset, bytes)) = torn {
             let half = rng.range(1, bytes.len() as u64) as usize;
-            content[*place..place + half].copy_from_slice(&bytes[..half]);
+            content[*offset..offset + half].copy_from_slice(&bytes[..half]);
         }
         let torn = torn.is_some();
         self.mark = content.clone();

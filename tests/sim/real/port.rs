@@ -1,4 +1,5 @@
-//! The actors' log: the product's own, and what they do with it told to the checks.
+//! The `Log` port in tier B: the product's Raft, wrapped to report proposals and read barriers to the
+//! checkers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,13 +15,10 @@ use crate::{trace::Event, world::Sim};
 
 /// [`Log`] of one process.
 pub struct SimRaft {
-    /// The product's.
     pub raft: Raft,
-    /// The world.
     pub sim: Sim,
-    /// Whose.
     pub node: u64,
-    /// After this long the product gives up.
+    /// The product's timeout for a read barrier.
     pub answer_within: Duration,
 }
 

@@ -1,26 +1,26 @@
-//! Losses of power that wait for the moment in which they matter: while a vote or an entry is on its way to the disk, or
-//! just after it was promised.
+//! Power losses that are triggered at critical moments: while a vote or an entry is being synced, or just
+//! after it was acknowledged.
 
 use super::platter::Crash;
 use crate::{fault::Undo, world::World};
 
-/// What a trap waits for.
+/// The trigger of a trap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Spring {
-    /// A node's next sync: the power is lost meanwhile.
+    /// The power fails during this node's next sync.
     Sync(u64),
-    /// The next sync of anybody's vote.
+    /// The power fails during the next sync of a vote on any node.
     Vote,
-    /// A node's next sync: its process is killed meanwhile and started again; the power is lost when it has acknowledged
-    /// so many appends.
+    /// The node is killed during its next sync and restarted. The power fails after it has acknowledged this
+    /// many appends.
     Killed(u64, u64),
-    /// The rest of these.
+    /// The second phase of `Killed`: the node and the number of acknowledgements left.
     Acknowledged(u64, u64),
-    /// Nothing any more.
+    /// The trap has fired.
     Sprung,
 }
 
-/// One of them.
+/// A power loss that waits for its trigger.
 pub struct Trap {
     number: u64,
     spring: Spring,
@@ -28,7 +28,7 @@ pub struct Trap {
 }
 
 impl World {
-    /// Lays one. Its undoing starts whom it caught.
+    /// Sets a trap. Reverting it restarts the node that it hit.
     pub(super) fn lay_trap(&mut self, spring: Spring) -> Undo {
         let number = self.traps.last().map_or(0, |trap| trap.number) + 1;
         self.traps.push(Trap { number, spring, caught: None });
@@ -42,7 +42,7 @@ impl World {
         })
     }
 
-    /// A sync that takes so long has begun.
+    /// Handles the start of a sync that will take `took_ms`.
     pub(super) fn sync_began(&mut self, node: u64, boot: u64, vote: bool, took_ms: u64) {
         let meets = |trap: &&mut Trap| match trap.spring {
             Spring::Sync(of) | Spring::Killed(of, _) => of == node,
@@ -69,7 +69,7 @@ impl World {
         });
     }
 
-    /// A node has told a leader that it holds its log.
+    /// Handles a node's acknowledgement of an append.
     pub(super) fn append_acknowledged(&mut self, node: u64) {
         let meets = |trap: &&mut Trap| matches!(trap.spring, Spring::Acknowledged(of, _) if of == node);
         let Some(trap) = self.traps.iter_mut().find(meets) else { return };

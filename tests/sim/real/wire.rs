@@ -1,6 +1,6 @@
-//! Connections between nodes: packets in order both ways, sent again until they arrive; a connection over which nothing
-//! comes for too long is given up (HTTP/2's keep-alive), and dialled anew by whoever needs it. An idle one over a cut is
-//! not noticed to be dead before it is used.
+//! Connections between nodes. Packets arrive in order and are retransmitted until they do. A connection that
+//! is silent for too long is closed (HTTP/2 keep-alive) and reopened on demand. A partition goes unnoticed on
+//! an idle connection until it is used.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,34 +8,34 @@ use tokio::sync::oneshot;
 
 use crate::{net::End, world::World};
 
-/// Pause before a packet is sent again, at first and at most, milliseconds.
+/// Initial and maximum retransmission interval.
 const AGAIN_MS: u64 = 200;
 const AGAIN_MAX_MS: u64 = 1_600;
-/// A ping each so often, and so long for its answer, milliseconds.
+/// Interval and timeout of keep-alive pings.
 const KEEP_ALIVE_MS: u64 = 500;
 
-/// A connection.
+/// Identifies a connection.
 pub type ConnNo = u64;
 
-/// Which way on a connection.
+/// A direction on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// From who dialled.
+    /// From the node that connected.
     There,
-    /// To who dialled.
+    /// To the node that connected.
     Back,
 }
 
 type Packet = Box<dyn FnOnce(&mut World) + Send>;
 
-/// One way of a connection.
+/// One direction of a connection.
 #[derive(Default)]
 struct Lane {
     /// When the last packet arrives.
     last_at: u64,
-    /// Packets that wait for one before them.
+    /// Packets queued for sending.
     out: VecDeque<Packet>,
-    /// One was not let through, and is sent again.
+    /// The first queued packet was dropped and awaits retransmission.
     stuck: bool,
 }
 
@@ -55,16 +55,16 @@ pub struct Wires {
 }
 
 impl Conn {
-    fn lane(&mut self, way: Way) -> &mut Lane {
-        match way {
+    fn lane(&mut self, direction: Way) -> &mut Lane {
+        match direction {
             Way::There => &mut self.there,
             Way::Back => &mut self.back,
         }
     }
 
-    /// Sender and receiver, each node and process.
-    fn ends(&self, way: Way) -> ((u64, u64), (u64, u64)) {
-        match way {
+    /// Returns the sender and the receiver, each as (node, boot).
+    fn ends(&self, direction: Way) -> ((u64, u64), (u64, u64)) {
+        match direction {
             Way::There => (self.from, self.to),
             Way::Back => (self.to, self.from),
         }
@@ -72,14 +72,14 @@ impl Conn {
 }
 
 impl World {
-    /// Dials a node; `tell` hears how that ended, or nothing while no word comes.
+    /// Connects to a node and sends the result to `result`. Nothing is sent while no response arrives.
     pub(super) fn dial_node(
         &mut self,
         from: (u64, u64),
         to: u64,
-        tell: oneshot::Sender<Result<ConnNo, String>>,
+        result: oneshot::Sender<Result<ConnNo, String>>,
     ) {
-        let knock = move |world: &mut World| {
+        let on_syn = move |world: &mut World| {
             let process = world.nodes.get(&to).and_then(|entry| entry.process.as_ref());
             let there = process.filter(|process| process.member.is_some()).map(|process| process.boot);
             let end = match there {
@@ -88,16 +88,16 @@ impl World {
             };
             let greet = move |world: &mut World| {
                 world.as_process(from.0, from.1, move |_| {
-                    // Whoever dialled may have given up.
-                    let _ = tell.send(end);
+                    // The caller may have timed out.
+                    let _ = result.send(end);
                 });
             };
             world.insist(End::Node(to), End::Node(from.0), 0, Box::new(greet));
         };
-        self.insist(End::Node(from.0), End::Node(to), 0, Box::new(knock));
+        self.insist(End::Node(from.0), End::Node(to), 0, Box::new(on_syn));
     }
 
-    /// Sends a packet of no connection until it arrives, for half a minute.
+    /// Retransmits a packet that belongs to no connection until it arrives, for up to half a minute.
     fn insist(&mut self, from: End, to: End, tries: u32, packet: Packet) {
         match self.net.late(from, to, &mut self.rng) {
             Some(delay) => self.after(delay, packet),
@@ -115,45 +115,45 @@ impl World {
         self.wires.next
     }
 
-    /// Whether a connection is open, as far as anybody knows.
+    /// Returns whether a connection has not been closed yet.
     pub(super) fn conn_open(&self, no: ConnNo) -> bool {
         self.wires.conns.contains_key(&no)
     }
 
-    /// The node and process that a way leads to.
-    pub(super) fn receiver(&self, no: ConnNo, way: Way) -> Option<(u64, u64)> {
-        self.wires.conns.get(&no).map(|conn| conn.ends(way).1)
+    /// Returns the (node, boot) at the receiving end of a direction.
+    pub(super) fn receiver(&self, no: ConnNo, direction: Way) -> Option<(u64, u64)> {
+        self.wires.conns.get(&no).map(|conn| conn.ends(direction).1)
     }
 
-    /// Sends something over a connection, to happen in the receiver's process; nothing, if the connection breaks before.
+    /// Queues a packet, which runs in the receiver's process unless the connection breaks first.
     pub(super) fn send_over(
         &mut self,
         no: ConnNo,
-        way: Way,
+        direction: Way,
         packet: impl FnOnce(&mut World) + Send + 'static,
     ) {
         let Some(conn) = self.wires.conns.get_mut(&no) else { return };
-        conn.lane(way).out.push_back(Box::new(packet));
-        if !conn.lane(way).stuck {
-            self.push_on(no, way, 0);
+        conn.lane(direction).out.push_back(Box::new(packet));
+        if !conn.lane(direction).stuck {
+            self.push_on(no, direction, 0);
         }
     }
 
-    /// Sends what waits on one way, as far as the network lets it.
-    fn push_on(&mut self, no: ConnNo, way: Way, tries: u32) {
+    /// Sends the queued packets of one direction until the network drops one.
+    fn push_on(&mut self, no: ConnNo, direction: Way, tries: u32) {
         loop {
             let Some(conn) = self.wires.conns.get_mut(&no) else { return };
-            let (from, to) = conn.ends(way);
-            if conn.lane(way).out.is_empty() {
-                conn.lane(way).stuck = false;
+            let (from, to) = conn.ends(direction);
+            if conn.lane(direction).out.is_empty() {
+                conn.lane(direction).stuck = false;
                 return;
             }
             let Some(delay) = self.net.late(End::Node(from.0), End::Node(to.0), &mut self.rng) else {
-                conn.lane(way).stuck = true;
-                self.after(again_ms(tries), move |world| world.push_on(no, way, tries + 1));
+                conn.lane(direction).stuck = true;
+                self.after(again_ms(tries), move |world| world.push_on(no, direction, tries + 1));
                 return self.doubt(no);
             };
-            let lane = conn.lane(way);
+            let lane = conn.lane(direction);
             let packet = lane.out.pop_front().expect("it is not empty");
             lane.last_at = lane.last_at.max(self.now + delay);
             let at = lane.last_at;
@@ -167,12 +167,13 @@ impl World {
         }
         match self.lives(to.0, to.1) {
             true => self.as_process(to.0, to.1, packet),
-            // Nobody acknowledges it.
+            // The receiving process is gone.
             false => self.doubt(no),
         }
     }
 
-    /// Something did not get through: unless that changes soon, the connection is given up.
+    /// Starts the keep-alive timeout after an undelivered packet. The connection is closed unless it recovers
+    /// in time.
     fn doubt(&mut self, no: ConnNo) {
         let Some(conn) = self.wires.conns.get_mut(&no) else { return };
         if std::mem::replace(&mut conn.doubted, true) {
@@ -189,14 +190,14 @@ impl World {
         });
     }
 
-    /// It is over; those who wait for an answer hear so.
+    /// Closes a connection and fails its pending calls.
     fn break_conn(&mut self, no: ConnNo) {
         self.wires.conns.remove(&no);
         self.calls_lost(no);
     }
 
-    /// A process is gone. Where its machine lives, the others' connections are closed by it; where not, nobody answers
-    /// their pings, and whoever waits for an answer waits no longer than that.
+    /// Handles the connections of a dead process. If its machine is up, the kernel closes them. If it is
+    /// `silent`, the peers notice when their keep-alive times out.
     pub fn wires_of_dead(&mut self, node: u64, boot: u64, silent: bool) {
         let own: Vec<ConnNo> = self.conns_where(|conn| conn.from == (node, boot));
         for no in own {

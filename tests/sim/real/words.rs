@@ -1,5 +1,5 @@
-//! What the product writes on its disk and says to other nodes, as far as the checks look at it: decoded here by hand,
-//! as an onlooker would, from the formats of docs/adr/0004.
+//! Decodes the parts of the product's disk and wire formats (docs/adr/0004) that the checkers need,
+//! independently of the product's own decoders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::raft::{Config, Entry, Load};
 const CHECKSUM: usize = 4;
 /// First byte of an entry that is stored in parts.
 const IN_PARTS: u8 = 0xc1;
-/// What stands before a message of gRPC: whether it is compressed, and its length.
+/// Size of the gRPC message prefix: a compression flag and the length.
 const PREFIX: usize = 5;
 
 /// The leader of a term, as in a vote.
@@ -30,14 +30,14 @@ struct Vote {
     committed: bool,
 }
 
-/// The answer to a request for one.
+/// The response to a vote request.
 #[derive(Debug, Deserialize)]
 struct VoteAnswer {
     vote: Vote,
     vote_granted: bool,
 }
 
-/// What a leader asks a follower to have.
+/// An AppendEntries request.
 #[derive(Debug, Deserialize)]
 struct Append {
     prev_log_id: Option<LogId>,
@@ -49,7 +49,7 @@ struct Head {
     log_id: LogId,
 }
 
-/// The answer to it; only one kind matters here.
+/// The response to AppendEntries. Only `Success` matters here.
 #[derive(Debug, Deserialize)]
 enum AppendAnswer {
     Success,
@@ -58,7 +58,7 @@ enum AppendAnswer {
     HigherVote(IgnoredAny),
 }
 
-/// What a snapshot's head says, as far as it matters here.
+/// The relevant part of a snapshot header.
 #[derive(Debug, Deserialize)]
 struct SnapshotHead {
     meta: SnapshotMeta,
@@ -105,7 +105,7 @@ struct Node {
     incarnation: String,
 }
 
-/// A vote that was given: the term, and for whom.
+/// Returns the term and the candidate if the response grants a vote.
 pub fn granted(message: &[u8]) -> Option<(u64, u64)> {
     let frame = Frame::decode(message.get(PREFIX..)?).expect("a node speaks its own protocol");
     let answer: VoteAnswer = rmp_serde::from_slice(&frame.body).expect("an answer to a request for a vote");
@@ -113,7 +113,7 @@ pub fn granted(message: &[u8]) -> Option<(u64, u64)> {
     vote_granted.then_some((leader_id.term, leader_id.voted_for?))
 }
 
-/// The entry up to which a follower has said that it holds a leader's log: its term and index.
+/// Returns the term and the index up to which a follower acknowledged the leader's log.
 pub fn acknowledged(message: &[u8], answer: &[u8]) -> Option<(u64, u64)> {
     let answer = Frame::decode(answer.get(PREFIX..)?).expect("a node speaks its own protocol");
     match rmp_serde::from_slice(&answer.body).expect("an answer to an append") {
@@ -128,26 +128,29 @@ pub fn acknowledged(message: &[u8], answer: &[u8]) -> Option<(u64, u64)> {
     Some((last.leader_id, last.index))
 }
 
-/// The last index that is in the snapshot of this head.
+/// Returns the last log index covered by a snapshot, given its header.
 pub fn last_in_snapshot(value: &[u8]) -> Option<u64> {
     let head: SnapshotHead = rmp_serde::from_slice(&value[CHECKSUM..]).expect("the head of a snapshot");
     head.meta.last_log_id.map(|last| last.index)
 }
 
-/// The vote on record: its term, for whom, and whether that one is known to lead.
+/// Decodes the stored vote: its term, the candidate, and whether that candidate is known to have won.
 pub fn vote(value: &[u8]) -> (u64, Option<u64>, bool) {
     let Vote { leader_id, committed } = rmp_serde::from_slice(&value[CHECKSUM..]).expect("a vote");
     (leader_id.term, leader_id.voted_for, committed)
 }
 
-/// The entry stored at `index`, from its value and, where it has some, its parts' values.
+/// Decodes the entry stored at `index` from its value and, if it was split, its parts.
 pub fn entry(index: u64, value: &[u8], parts: &[Vec<u8>]) -> Entry {
     let content = match value.get(CHECKSUM) {
         Some(&IN_PARTS) => parts.iter().flat_map(|part| &part[CHECKSUM..]).copied().collect(),
         _ => value[CHECKSUM..].to_vec(),
     };
     let stored: Stored = rmp_serde::from_slice(&content).expect("an entry");
-    assert_eq!(stored.log_id.index, index, "an entry under the key of another: a fault of the rig or worse");
+    assert_eq!(
+        stored.log_id.index, index,
+        "an entry is stored under the wrong index: a bug in the harness or in the store"
+    );
     let load = match stored.payload {
         Payload::Blank => Load::Blank,
         Payload::Normal(proposal) => {
@@ -159,7 +162,7 @@ pub fn entry(index: u64, value: &[u8], parts: &[Vec<u8>]) -> Entry {
     Entry { term: stored.log_id.leader_id, load }
 }
 
-/// The voters, of both sets while a change is half done.
+/// Returns the voters, from both sets during joint consensus.
 fn config(membership: &Membership) -> Config {
     let voters = membership.configs.iter().flatten();
     let bound = |id: &u64| (*id, membership.nodes[id].incarnation.as_str().into());
