@@ -1,5 +1,5 @@
-//! Identities that change (P11): another server answers at an address, or two have exchanged theirs; for a while, and then
-//! each stands again where it did. Clients may not write to a stranger: it is read-only, and acknowledges nothing.
+//! Faults that temporarily change server identities (P11): an impostor (a different server) takes over an
+//! address, or two servers swap addresses. An impostor is read-only, so it acknowledges no client writes.
 
 use quorate::model::server::{Flavor, Identity};
 
@@ -9,46 +9,46 @@ use super::{
     world::World,
 };
 
-/// Who answers there.
+/// The kind of impostor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guise {
-    /// A server that was set up anew from a backup: its configuration file is the old one, its identity is not. It replicates.
+    /// A replica rebuilt from a backup, with the old configuration file but a new identity.
     Restored,
-    /// One with nothing on it and another `server_id`.
+    /// An empty server with a different `server_id`.
     Empty,
     /// A clone of another member, with that one's identity.
     Twin,
 }
 
-/// Servers that stand where they are not bound to.
+/// All current and past impostors.
 #[derive(Debug, Default)]
 pub struct Strangers {
     there: Vec<Stranger>,
-    /// Those that have left, and when.
+    /// Past impostors, with the time at which they left.
     gone: Vec<(Stranger, u64)>,
 }
 
-/// A server at an address that is another's.
+/// A server at an address that belongs to another server.
 #[derive(Debug, Clone, Copy)]
 pub struct Stranger {
-    /// Where.
+    /// The server whose address was taken over.
     pub server: ServerNo,
-    /// Since when, true time.
+    /// When the impostor appeared.
     pub since: u64,
 }
 
 impl Strangers {
-    /// All of them.
+    /// Returns the current impostors.
     pub fn iter(&self) -> impl Iterator<Item = &Stranger> {
         self.there.iter()
     }
 
-    /// Since when a stranger stands there.
+    /// Returns since when an impostor has been at this server's address.
     pub fn since(&self, server: ServerNo) -> Option<u64> {
         self.there.iter().find(|stranger| stranger.server == server).map(|stranger| stranger.since)
     }
 
-    /// Whether one stood there at that moment, true time.
+    /// Returns whether an impostor was at this server's address at time `at`.
     pub fn stood(&self, server: ServerNo, at: u64) -> bool {
         let gone = self
             .gone
@@ -59,17 +59,17 @@ impl Strangers {
 }
 
 impl World {
-    /// The identity that the record binds to an address.
+    /// Returns the identity that Quorate has recorded for this server's address.
     pub fn bound_at(&self, no: ServerNo) -> Option<&Identity> {
         let (_, member) = self.group.state.member_at(&self.fleet.server(no).spec.address)?;
         Some(&member.identity)
     }
 
-    /// Another server answers where this one did.
+    /// Replaces a server with an impostor.
     pub fn put_stranger(&mut self, who: Who, guise: Guise) -> Option<Undo> {
         let no = self.who(who)?;
         let twin = self.who(Who::Other(no.0 + 1)).filter(|twin| *twin != no)?;
-        // MariaDB's replicas would stop for good, and wait for a person, if they dialled it in their source's place.
+        // MariaDB replicas that connect to an impostor of their source stop until an operator intervenes.
         let mysql = self.fleet.server(no).flavor() == Flavor::MySql;
         if self.is_strange(no) || self.is_strange(twin) || (self.primary() == Some(no) && !mysql) {
             return None;
@@ -85,7 +85,7 @@ impl World {
         }))
     }
 
-    /// Two replicas stand at each other's address.
+    /// Swaps the addresses of two replicas.
     pub fn swap_servers(&mut self, a: Who, b: Who) -> Option<Undo> {
         let (a, b) = (self.who(a)?, self.who(b)?);
         let primary = self.primary();
@@ -101,7 +101,8 @@ impl World {
         }))
     }
 
-    /// A receiver that the stranger refused stands for good, and is shown as broken: whoever brings the right server back starts it.
+    /// Restarts the receivers that the impostor rejected, as the operator who restores the real server would.
+    /// They do not recover automatically.
     fn start_whom_it_refused(&mut self, source: ServerNo) {
         let address = self.fleet.server(source).spec.address.clone();
         let was_refused =
@@ -120,7 +121,8 @@ impl World {
         let fresh = ServerSpec::ordinary(spec.flavor, number);
         match guise {
             Guise::Restored => {
-                // With the member's data and its `server_id`, a MariaDB server at its address is that member (docs/failover.md).
+                // A MariaDB server with the member's address, data and `server_id` counts as that member
+                // (docs/failover.md).
                 let server_id = if spec.flavor == Flavor::MySql { old.server_id } else { number };
                 (spec.server_id, spec.uuid, spec.uid) = (server_id, fresh.uuid, fresh.uid);
             }
@@ -147,7 +149,6 @@ impl World {
         server
     }
 
-    /// Whether whoever stands there is not who it was set up to be.
     fn is_strange(&self, no: ServerNo) -> bool {
         self.strangers.since(no).is_some()
     }

@@ -1,5 +1,5 @@
-//! Faults that only together try a promise, and that chance seldom brings together. Drawn by a generator of their own: the
-//! seeds that get none mean what they meant without this file, and those of bare stories get none.
+//! Fault combinations that are needed to test a promise but rarely occur by chance. They use a separate
+//! random stream, so that seeds without them are unaffected. Bare regression seeds get none.
 
 use super::{
     fault::{Fault, Planned, Point, When, Who, WhoNode},
@@ -10,18 +10,19 @@ use super::{
     stranger::Guise,
 };
 
-/// How many storms in a hundred get some.
+/// Percentage of storm scenarios that get a combination.
 const STORMS_PERCENT: u64 = 20;
-/// Of the others, in how many in a hundred a start is overtaken.
+/// Percentage of the remaining storms in which a recovery start is overtaken.
 const OVERTAKEN_PERCENT: u64 = 4;
-/// How many runs in a hundred in which only views are harmed get one more.
+/// Percentage of `observers` scenarios that get an extra partition.
 const OBSERVERS_PERCENT: u64 = 50;
-/// In how many storms in a hundred identities change.
+/// Percentage of storms in which identities change.
 const IDENTITIES_PERCENT: u64 = 12;
-/// A leader of such a group keeps its office over a silence in which a start grows old, milliseconds.
+/// With an election timeout above this, a leader survives a partition that is long enough to make a recovery
+/// start stale.
 const SLOW_MS: u64 = 1_000;
 
-/// What is added to a run.
+/// Returns the fault combination to add to a scenario.
 pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     let mut rng = Rng::new(seed, "together");
     let rng = &mut rng;
@@ -29,7 +30,7 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
         return Vec::new();
     }
     if scenario.kind == Kind::Observers && rng.chance(OBSERVERS_PERCENT) {
-        // The nodes' view again, but that of a majority: its replicas hear the primary all the time.
+        // A majority of the nodes loses the primary, while its replicas keep receiving from it.
         let at = rng.range(8_000, 45_000);
         return vec![planned(at, rng.range(2_000, 20_000), Fault::CutMajority(Who::Primary))];
     }
@@ -55,12 +56,13 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     }
 }
 
-/// Servers that are not who they were, in some storms: at any time, and when a recovery is about to touch them.
+/// Returns identity faults for some storms, at random times or just when a recovery is about to touch the
+/// servers.
 pub fn identities(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     let mut rng = Rng::new(seed, "identities");
     let rng = &mut rng;
-    let told = is_bare(seed);
-    if told || scenario.kind != Kind::Storm || !rng.chance(IDENTITIES_PERCENT) {
+    let is_bare_seed = is_bare(seed);
+    if is_bare_seed || scenario.kind != Kind::Storm || !rng.chance(IDENTITIES_PERCENT) {
         return Vec::new();
     }
     let servers = scenario.servers.len() as u64;
@@ -70,7 +72,7 @@ pub fn identities(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     }
 }
 
-/// A replica that was set up anew follows the primary under its old address for long, and the primary dies.
+/// A rebuilt replica replicates under the old one's address for a long time, and then the primary dies.
 fn stranger_testifies(servers: u64, rng: &mut Rng) -> Vec<Planned> {
     let (at, who) = (rng.range(7_000, 30_000), Who::Other(rng.range(0, servers) as usize));
     let stranger = planned(at, 40_000, Fault::Stranger(who, Guise::Restored));
@@ -82,7 +84,7 @@ fn identity(servers: u64, rng: &mut Rng) -> Planned {
     let guise = *rng.pick(&[Guise::Restored, Guise::Restored, Guise::Empty, Guise::Twin]);
     let fault = match rng.range(0, 5) {
         0 => Fault::Stranger(Who::Primary, guise),
-        // The first primary, whatever it is by then.
+        // The initial primary, whatever its role is by then.
         1 => Fault::Stranger(Who::Server(0), guise),
         2 => Fault::SwapServers(Who::Other(one), Who::Other(one + 1)),
         _ => Fault::Stranger(Who::Other(one), guise),
@@ -103,13 +105,13 @@ fn kill(at: u64, who: Who, for_ms: u64) -> Planned {
     planned(at, for_ms, Fault::KillServer(who, Kill::Process))
 }
 
-/// The primary is cut off with one that acknowledges what it writes.
+/// The primary is partitioned together with one of its semi-sync replicas.
 fn aside(at: u64, replicas: usize, rng: &mut Rng) -> Planned {
     let with = Who::Other(rng.range(0, replicas as u64) as usize);
     planned(at, rng.range(6_000, 20_000), Fault::Aside(Who::Primary, with))
 }
 
-/// The one that received most has applied least when the primary dies.
+/// The replica that has received the most has applied the least when the primary dies.
 fn received_more(at: u64, replicas: usize, rng: &mut Rng) -> Vec<Planned> {
     let one = rng.range(0, replicas as u64) as usize;
     let cut = at + rng.range(300, 1_500);
@@ -120,8 +122,8 @@ fn received_more(at: u64, replicas: usize, rng: &mut Rng) -> Vec<Planned> {
     cuts.chain([held, kill(dead, Who::Primary, rng.range(8_000, 20_000))]).collect()
 }
 
-/// Nobody can be promoted while the primary is frozen, for want of ackers or of one that applies; and it thaws about when
-/// the recovery is given up.
+/// The primary is frozen, and no replica can be promoted because semi-sync replicas are dead or appliers are
+/// blocked. The primary thaws at about the time when the recovery aborts.
 fn fence_lands_late(at: u64, replicas: usize, acks: Option<usize>, rng: &mut Rng) -> Vec<Planned> {
     let frozen = planned(at + 800, rng.range(2_000, 7_500), Fault::FreezeServer(Who::Primary));
     let hold = |no: usize| planned(at, 12_000, Fault::HoldApplier(Who::Other(no)));
@@ -132,7 +134,7 @@ fn fence_lands_late(at: u64, replicas: usize, acks: Option<usize>, rng: &mut Rng
     held.into_iter().chain([frozen]).collect()
 }
 
-/// The candidate dies when it has been told to take writes.
+/// The candidate dies while it is being made writable.
 fn candidate_dies(at: u64, rng: &mut Rng) -> Vec<Planned> {
     let point = *rng.pick(&[Point::Step("make_writable"), Point::Step("verify_write")]);
     let dies = Fault::KillServer(Who::Other(0), Kill::Process);
@@ -140,21 +142,21 @@ fn candidate_dies(at: u64, rng: &mut Rng) -> Vec<Planned> {
     vec![kill(at, Who::Primary, 20_000), Planned { when, for_ms: rng.range(5_000, 20_000), fault: dies }]
 }
 
-/// The start of a recovery reaches nobody for a while.
+/// A partition delays the commit of a recovery start.
 fn start_comes_late(at: u64, rng: &mut Rng) -> Vec<Planned> {
     let when = When::After(Point::Proposed, 0);
     let apart = Planned { when, for_ms: rng.range(1_200, 2_500), fault: Fault::Apart };
     vec![kill(at, Who::Primary, rng.range(8_000, 20_000)), apart]
 }
 
-/// The primary is back, and seen, before the start that its end led to comes to the log.
+/// The primary is back and has been probed before the recovery start that its failure caused reaches the log.
 fn start_is_overtaken(at: u64, rng: &mut Rng) -> Vec<Planned> {
     let held = planned(at, 5_000, Fault::HoldStarts(WhoNode::Leader, rng.range(300, 900)));
     vec![held, kill(at + rng.range(200, 1_000), Who::Primary, rng.range(100, 600))]
 }
 
-/// Those that alone hold the last acknowledged writes have not applied them, and lose them in a power failure; and the
-/// primary dies.
+/// The only replicas with the latest acknowledged writes have not applied them and lose them in a power
+/// failure. Then the primary dies.
 fn ackers_lose_their_tail(at: u64, replicas: usize, acks: usize, rng: &mut Rng) -> Vec<Planned> {
     let power = at + rng.range(4_000, 6_000);
     let (back, lost_ms) = (rng.range(200, 1_000), rng.range(200, 500));

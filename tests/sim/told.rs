@@ -1,5 +1,5 @@
-//! A value that is told as it changes. A channel for each who waits: several that wait on one are woken in no particular
-//! order, and a seed would not be a history.
+//! A deterministic `watch` channel. Each subscriber gets its own channel, because tokio wakes the waiters of
+//! a shared one in random order.
 
 use std::sync::Mutex;
 
@@ -7,23 +7,22 @@ use tokio::sync::watch;
 
 use super::world::POISON;
 
-/// The value, and who is told.
+/// A value and its subscribers.
 pub struct Told<T> {
     inner: Mutex<(T, Vec<watch::Sender<T>>)>,
 }
 
 impl<T: Copy + PartialEq> Told<T> {
-    /// Begins with a value.
     pub fn new(value: T) -> Self {
         Self { inner: Mutex::new((value, Vec::new())) }
     }
 
-    /// The value.
+    /// Returns the current value.
     pub fn now(&self) -> T {
         self.inner.lock().expect(POISON).0
     }
 
-    /// Sets it and tells everyone, in the order they asked.
+    /// Sets the value and, if it changed, notifies the subscribers in the order in which they subscribed.
     pub fn tell(&self, value: T) {
         let mut inner = self.inner.lock().expect(POISON);
         if std::mem::replace(&mut inner.0, value) != value {
@@ -31,11 +30,11 @@ impl<T: Copy + PartialEq> Told<T> {
         }
     }
 
-    /// A receiver of one's own.
+    /// Returns a receiver on a new channel.
     pub fn subscribe(&self) -> watch::Receiver<T> {
         let mut inner = self.inner.lock().expect(POISON);
         let (tx, rx) = watch::channel(inner.0);
-        // Most only look once.
+        // Most subscribers read once and drop the receiver.
         if inner.1.len() >= 16 {
             inner.1.retain(|one| !one.is_closed());
         }

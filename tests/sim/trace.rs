@@ -1,5 +1,5 @@
-//! What happened in a run, in order: what the checks are fed with, what two runs of a seed are compared by, and what a
-//! reader of a violation sees.
+//! The timeline of a run. Its events feed the checkers, are compared between two runs of a seed, and are
+//! printed with a violation.
 
 use std::{fmt, sync::Arc};
 
@@ -17,226 +17,185 @@ use super::{
     real::Lost,
 };
 
-/// What a step or statement rests on, as its node says.
+/// The permit under which a node runs a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permitted {
-    /// Recovery, operation, standing order, witness.
+    /// The name of the recovery, operation, rejoin task or canary restart.
     pub recovery: String,
-    /// Log index of what allows it.
+    /// Log index of the authorizing entry.
     pub log_index: u64,
-    /// Term.
     pub term: u64,
 }
 
 /// Something that happened.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// A node's process began.
+    /// A node's process started.
     NodeStarted(u64),
-    /// Its Raft is open (tier B).
+    /// A node opened its Raft store (tier B).
     NodeOpened(u64),
-    /// It was killed.
     NodeKilled(u64),
-    /// It was stopped.
+    /// A node's process was stopped or suspended.
     NodePaused(u64),
-    /// It goes on.
     NodeResumed(u64),
-    /// A node gave its vote.
+    /// A node granted a vote.
     Voted {
-        /// Who.
         node: u64,
-        /// In which term.
         term: u64,
-        /// For whom.
         for_node: u64,
     },
-    /// A proposal was answered: it is in the log for good (tier B).
+    /// A proposal was acknowledged as committed (tier B).
     Proposed {
-        /// By which node.
         node: u64,
-        /// At which index, as it was told.
+        /// The log index reported to the proposer.
         index: u64,
-        /// Of which term.
         term: u64,
-        /// What was proposed.
         command: Arc<Command>,
     },
     /// A read barrier was passed (tier B).
     Barrier {
-        /// By which node.
         node: u64,
-        /// Newest index that anybody had been told of when it began.
+        /// The highest index that had been acknowledged when the barrier began.
         acknowledged: u64,
-        /// The index it was given.
+        /// The index that the barrier returned.
         index: u64,
-        /// What the node has applied.
+        /// The node's applied index.
         applied: u64,
     },
     /// A node's disk lost what was not durable (tier B).
     LostWrites {
-        /// Whose.
         node: u64,
-        /// What.
         lost: Lost,
     },
-    /// A node leads.
+    /// A node became the leader.
     Leads {
-        /// Who.
         node: u64,
-        /// In which term.
         term: u64,
     },
-    /// A leader that hears nobody gives up.
+    /// A leader stepped down because it lost contact with a quorum.
     StepsDown {
-        /// Who.
         node: u64,
-        /// Of which term.
         term: u64,
     },
     /// An entry is committed.
     Committed {
-        /// Its index.
         index: u64,
-        /// The entry.
         entry: Arc<Entry>,
-        /// What `apply` said.
+        /// The result of `apply`.
         outcome: Option<Outcome>,
     },
     /// A node's state was compared with the log's.
     Compared {
-        /// Whose.
         node: u64,
-        /// As of which index.
         index: u64,
-        /// Whether it is the same.
         equal: bool,
     },
     /// A node made a snapshot.
     SnapshotMade {
-        /// Who.
         node: u64,
-        /// As of which index.
         index: u64,
     },
     /// A node's state was replaced by a snapshot.
     SnapshotInstalled {
-        /// Whose.
         node: u64,
-        /// As of which index.
         index: u64,
     },
     /// A change of the voters was proposed.
     Membership {
-        /// By which leader.
+        /// The proposing leader.
         by: u64,
-        /// The voters.
         voters: Vec<u64>,
     },
-    /// A step is to begin, and wants a session.
+    /// A node is opening a session for a step.
     Opening {
-        /// By which node.
         node: u64,
-        /// To which server.
         server: ServerId,
     },
     /// A step begins.
     StepBegan {
         /// Executing node.
         node: u64,
-        /// The step.
         step: Step,
-        /// What allows it.
         permit: Permitted,
     },
     /// A step ended.
     StepEnded {
         /// Executing node.
         node: u64,
-        /// The step.
         step: Step,
-        /// What allowed it.
         permit: Permitted,
-        /// How.
         end: StepEnd,
     },
     /// Statements of a step were sent.
     Sent {
-        /// By which node.
         node: u64,
-        /// To which server.
         server: ServerNo,
-        /// Over which session, as that server has it.
+        /// The server's number for the session.
         session: Option<SessionNo>,
-        /// What allows them.
         permit: Permitted,
-        /// Whether the permit held at that moment.
+        /// Whether the permit was still valid.
         in_time: bool,
-        /// Whom the step is for.
+        /// The server that the step is meant for.
         target: ServerId,
         /// The step's action.
         action: &'static str,
-        /// The statements.
         statements: Vec<Statement>,
     },
     /// A client's write was acknowledged.
     Acknowledged {
-        /// Which client.
         client: u32,
-        /// By which server.
         server: ServerNo,
-        /// Its row.
         row: u64,
     },
     /// An operator's request was answered.
     OperatorTold {
-        /// Its request id.
+        /// The request id.
         request: String,
         /// Log index, where it took effect.
         index: Option<u64>,
-        /// Whether the state refused it.
+        /// Whether the state machine refused the request.
         refused: bool,
-        /// How long after it was asked, milliseconds.
+        /// Response time.
         after_ms: u64,
-        /// In words.
+        /// A human-readable description.
         what: String,
     },
     /// A fault was installed.
     Fault {
-        /// Which of the run.
+        /// The fault's number within the run.
         number: usize,
-        /// In words.
+        /// The fault's `Debug` output and duration.
         what: String,
     },
-    /// It is over.
+    /// A fault ended.
     FaultOver {
-        /// Which of the run.
+        /// The fault's number within the run.
         number: usize,
         /// Whether it took effect.
         took: bool,
     },
-    /// Anything that is only told.
+    /// A free-text line in the timeline.
     Told(String),
 }
 
-/// All of it.
+/// All events of a run, with their times.
 #[derive(Default)]
 pub struct Trace {
     events: Vec<(u64, Event)>,
 }
 
 impl Trace {
-    /// Adds one.
     pub fn push(&mut self, at: u64, event: Event) {
         self.events.push((at, event));
     }
 
-    /// The last of them.
+    /// Returns the last `count` lines.
     pub fn last_lines(&self, count: usize) -> Vec<String> {
         let all: Vec<String> = self.lines().collect();
         all[all.len().saturating_sub(count)..].to_vec()
     }
 
-    /// One line each.
+    /// Returns one line per event.
     pub fn lines(&self) -> impl Iterator<Item = String> {
         self.events.iter().map(|(at, event)| format!("{:>9.3} s  {event}", *at as f64 / 1_000.0))
     }
@@ -246,7 +205,7 @@ impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NodeStarted(node) => write!(f, "node {node} starts"),
-            Self::NodeOpened(node) => write!(f, "node {node} is open"),
+            Self::NodeOpened(node) => write!(f, "node {node} has opened its store"),
             Self::Proposed { node, index, command, .. } => {
                 write!(f, "node {node} is told that {} is in the log at {index}", command.change.name())
             }
@@ -256,13 +215,13 @@ impl fmt::Display for Event {
             Self::LostWrites { node, lost } => write!(f, "node {node}'s disk lost {lost:?}"),
             Self::NodeKilled(node) => write!(f, "node {node} is killed"),
             Self::NodePaused(node) => write!(f, "node {node} is stopped"),
-            Self::NodeResumed(node) => write!(f, "node {node} goes on"),
+            Self::NodeResumed(node) => write!(f, "node {node} resumes"),
             Self::Voted { node, term, for_node } => {
                 write!(f, "node {node} votes for {for_node} in term {term}")
             }
             Self::Leads { node, term } => write!(f, "node {node} LEADS in term {term}"),
             Self::StepsDown { node, term } => {
-                write!(f, "node {node} hears nobody and leads term {term} no more")
+                write!(f, "node {node} has lost its quorum and steps down in term {term}")
             }
             Self::Committed { index, entry, outcome } => {
                 write!(f, "log {index} (term {}): {}", entry.term, say_load(&entry.load))?;
@@ -277,10 +236,10 @@ impl fmt::Display for Event {
             }
             Self::SnapshotMade { node, index } => write!(f, "node {node} makes a snapshot at {index}"),
             Self::SnapshotInstalled { node, index } => {
-                write!(f, "node {node} is given a snapshot at {index}")
+                write!(f, "node {node} installs a snapshot at {index}")
             }
             Self::Membership { by, voters } => write!(f, "node {by} proposes the voters {voters:?}"),
-            Self::Opening { node, server } => write!(f, "node {node} wants a session to {server}"),
+            Self::Opening { node, server } => write!(f, "node {node} opens a session to {server}"),
             Self::StepBegan { node, step, permit } => {
                 write!(f, "node {node} begins {step} (recovery {}, term {})", permit.recovery, permit.term)
             }
@@ -306,7 +265,7 @@ impl fmt::Display for Event {
 
 fn say_load(load: &Load) -> String {
     let command = match load {
-        Load::Blank => return "a new leader's blank".into(),
+        Load::Blank => return "a new leader's blank entry".into(),
         Load::Config(config) => return format!("voters {:?}", config.voters.keys().collect::<Vec<_>>()),
         Load::Command(command) => command,
     };
@@ -337,7 +296,7 @@ fn say_load(load: &Load) -> String {
             format!(" recovery {recovery}: {ending:?}: {reason}")
         }
         Change::AdvanceOrder { order, stage } => format!(" order {order}: {stage:?}"),
-        Change::ReportVerdict { verdict } => format!(" node {} says {}", verdict.node, verdict.label()),
+        Change::ReportVerdict { verdict } => format!(" node {} reports {}", verdict.node, verdict.label()),
         Change::SetDurability { durability, .. } => format!(" {durability:?}"),
         Change::UpdateMembers { why, .. } => format!(" {why}"),
         Change::Note { text, .. } => format!(" {text}"),
@@ -347,7 +306,7 @@ fn say_load(load: &Load) -> String {
 }
 
 fn say_statements(statements: &[Statement]) -> String {
-    let own = |s: &&Statement| {
+    let is_interesting = |s: &&Statement| {
         !matches!(
             s,
             Statement::CheckIdentity(_)
@@ -357,11 +316,11 @@ fn say_statements(statements: &[Statement]) -> String {
                 | Statement::LockWaitTimeout(_)
         )
     };
-    let said: Vec<String> = statements.iter().filter(own).map(|s| format!("{s:?}")).collect();
-    if said.is_empty() { "looks".into() } else { said.join("; ") }
+    let shown: Vec<String> = statements.iter().filter(is_interesting).map(|s| format!("{s:?}")).collect();
+    if shown.is_empty() { "(reads only)".into() } else { shown.join("; ") }
 }
 
-/// Who is promoted, what is lost, and why the others are not promoted.
+/// Describes a decision: the candidate, the lost transactions, and why each other replica was not chosen.
 fn decided(decision: &Decision) -> String {
     let passed = decision.considered.iter().filter(|considered| !considered.chosen);
     let passed: Vec<String> = passed.map(|other| format!("; {}: {}", other.address, other.why)).collect();

@@ -1,5 +1,5 @@
-//! People move replicas about while things go wrong. Drawn by a generator of their own, like backups: the seeds that get none mean
-//! what they meant without this file, and those of bare stories get none.
+//! Topology changes that operators request while faults are active. They use a separate random stream, so
+//! that seeds without them are unaffected. Bare regression seeds get none.
 
 use std::time::Duration;
 
@@ -25,41 +25,41 @@ use super::{
     stories::is_bare,
 };
 
-/// In how many storms in a hundred somebody does.
+/// Percentage of storm scenarios that include topology changes.
 const STORMS_PERCENT: u64 = 30;
-/// How long a server is asked how it stands.
+/// Timeout for reading a server's facts.
 const READ: Duration = Duration::from_secs(1);
 
-/// Whom a wish is about, by his number among the members, and where he is to go.
+/// A requested topology change. Servers are given by their index among the cluster's members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wish {
-    /// Below another one.
+    /// Move the first server below the second.
     Below(usize, usize),
-    /// Beside his source.
+    /// Make the server a sibling of its source.
     Up(usize),
-    /// His best replica above the others.
+    /// Put the server's best replica above its other replicas.
     Regroup(usize),
-    /// Into the place of his source.
+    /// Swap the server with its source.
     Swap(usize),
-    /// Nobody below him any more.
+    /// Move all replicas off the server.
     Drain(usize),
-    /// Those who were below him come back.
+    /// Move the server's former replicas back.
     Return(usize),
 }
 
-/// What is added to a run.
+/// Returns the topology changes to add to a scenario.
 pub fn wishes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)> {
     let mut rng = Rng::new(seed, "wishes");
     let rng = &mut rng;
-    let told = is_bare(seed);
-    if told || scenario.kind != Kind::Storm || !rng.chance(STORMS_PERCENT) {
+    let is_bare_seed = is_bare(seed);
+    if is_bare_seed || scenario.kind != Kind::Storm || !rng.chance(STORMS_PERCENT) {
         return Vec::new();
     }
     let servers = scenario.servers.len() as u64;
     let mut one = |_| {
-        let mut who = || rng.range(0, servers) as usize;
-        let (server, other) = (who(), who());
-        let wish = match rng.range(0, 10) {
+        let mut pick_server = || rng.range(0, servers) as usize;
+        let (server, other) = (pick_server(), pick_server());
+        let change = match rng.range(0, 10) {
             0..=4 => Wish::Below(server, other),
             5 => Wish::Up(server),
             6 => Wish::Regroup(server),
@@ -67,19 +67,20 @@ pub fn wishes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)> {
             8 => Wish::Drain(server),
             _ => Wish::Return(server),
         };
-        // A server may be waited for, for a minute, before what was begun is given up.
-        (rng.range(7_000, scenario.faulty_until - 20_000), Operation::Arrange(wish))
+        // Leave time, because an operation may wait a minute for a server before it aborts.
+        (rng.range(7_000, scenario.faulty_until - 20_000), Operation::Arrange(change))
     };
     (0..8).map(&mut one).collect()
 }
 
-/// The operation that a wish asks for, planned as the API plans it; `None` where all is as wished.
+/// Plans the operation for a topology change as the API does. Returns `None` if there is nothing to do.
 pub async fn planned(actors: &Actors, cluster: &ClusterId, wish: Wish) -> Result<Option<Change>, Refusal> {
     let cluster = actors.tools.read(|state| state.find_cluster(&cluster.0).cloned())?;
     let mut reading = Reading::begin(&cluster);
     let read = cluster.members.values().map(|member| async move {
-        let said = actors.tools.within(READ, actors.tools.ports.servers.read(&member.address)).await?.ok()?;
-        member.identity.matches(&said.identity).then(|| (member.server.clone(), said))
+        let facts =
+            actors.tools.within(READ, actors.tools.ports.servers.read(&member.address)).await?.ok()?;
+        member.identity.matches(&facts.identity).then(|| (member.server.clone(), facts))
     });
     reading.facts = join_all(read).await.into_iter().flatten().collect();
     let wish = wish::Wish::Edges(ask(&cluster, wish));
@@ -87,15 +88,17 @@ pub async fn planned(actors: &Actors, cluster: &ClusterId, wish: Wish) -> Result
     Ok((!start.stages.is_empty()).then(|| Change::StartOperation(Box::new(start))))
 }
 
-fn ask(cluster: &Cluster, wish: Wish) -> Ask {
+fn ask(cluster: &Cluster, change: Wish) -> Ask {
     let members: Vec<&ServerId> = cluster.members.keys().collect();
-    let who = |at: usize| members[at % members.len()].clone();
-    match wish {
-        Wish::Below(server, target) => Ask::Below { servers: vec![who(server)], target: who(target) },
-        Wish::Up(server) => Ask::Up { servers: vec![who(server)] },
-        Wish::Regroup(of) => Ask::Regroup { of: who(of) },
-        Wish::Swap(server) => Ask::Swap { server: who(server) },
-        Wish::Drain(server) => Ask::Drain { servers: vec![who(server)] },
-        Wish::Return(server) => Ask::Return { servers: vec![who(server)] },
+    let member_at = |at: usize| members[at % members.len()].clone();
+    match change {
+        Wish::Below(server, target) => {
+            Ask::Below { servers: vec![member_at(server)], target: member_at(target) }
+        }
+        Wish::Up(server) => Ask::Up { servers: vec![member_at(server)] },
+        Wish::Regroup(of) => Ask::Regroup { of: member_at(of) },
+        Wish::Swap(server) => Ask::Swap { server: member_at(server) },
+        Wish::Drain(server) => Ask::Drain { servers: vec![member_at(server)] },
+        Wish::Return(server) => Ask::Return { servers: vec![member_at(server)] },
     }
 }

@@ -1,5 +1,5 @@
-//! The world of one run: what is true at this moment, and what happens next. One queue, ordered by time and then by
-//! when it was asked for: nothing else decides an order.
+//! The state of one run and its event loop. A single queue, ordered by time and then by insertion, decides
+//! the order of all events.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,96 +34,88 @@ use super::{
     trace::{Event, Trace},
 };
 
-/// A lock of the simulation is held by one thread and never across a panic that is survived.
+/// The `expect` message for locks. The simulation has one thread and a panic ends the run, so no lock is used
+/// after being poisoned.
 pub const POISON: &str = "one thread, and a panic ends the run";
 
-/// More calls at one moment than any history needs: something goes round in circles.
+/// Number of calls at one instant above which the run is considered to be in an endless loop.
 const STIRS_MAX: u64 = 200_000;
 
-/// Something that happens at a time.
+/// A scheduled action.
 pub type Due = Box<dyn FnOnce(&mut World) + Send>;
 
-/// Everything.
+/// The complete state of a run.
 pub struct World {
-    /// True time, milliseconds since the run began.
+    /// Simulated time, in milliseconds since the run began.
     pub now: u64,
-    /// The same as tokio has it.
+    /// `now` as a tokio instant.
     pub instant: Instant,
     agenda: Agenda<Due>,
-    /// What the engine sleeps until, in tier B.
+    /// When the event loop wakes up next, in tier B.
     asleep_until: u64,
     must_wake: bool,
-    /// When anything last happened but acknowledgements.
+    /// Time of the last event other than an acknowledged write or a state comparison.
     pub stirred_at: u64,
-    /// Calls since time last went on.
+    /// Number of calls since time last advanced.
     stirs: u64,
-    /// The run's.
     pub seed: u64,
-    /// To hand to tasks and answers.
+    /// A handle to this world, for tasks and callbacks.
     pub handle: Sim,
-    /// Chance in what goes on (delays, losses); the scenario has generators of its own.
+    /// Randomness for delays and losses. The scenario has its own generators.
     pub rng: Rng,
-    /// Who reaches whom.
     pub net: Net,
     /// Quorate's nodes.
     pub nodes: BTreeMap<u64, Node>,
-    /// What the nodes agreed on, as an onlooker knows it.
+    /// The committed log and the state that it produces.
     pub group: Group,
-    /// Which Raft they have.
+    /// Which Raft implementation the nodes use.
     pub tier: Tier,
-    /// Connections between them, where it is the product's.
+    /// Connections between nodes (tier B).
     pub wires: Wires,
-    /// Calls over them.
+    /// RPCs between nodes (tier B).
     pub calls: Calls,
-    /// What operators do to the group.
+    /// Operators' membership changes.
     pub members: Members,
-    /// Losses of power that wait for a sync.
+    /// Power losses that wait for a sync.
     pub traps: Vec<Trap>,
     /// The database servers.
     pub fleet: Fleet,
-    /// Connections to them.
+    /// Connections to the database servers.
     pub lines: Lines,
-    /// Who looks at them.
     pub probers: Probers,
-    /// Who writes to them.
     pub clients: Clients,
-    /// What is done to them all.
     pub faults: Faults,
-    /// Servers that hold rows which nobody else may ever hold, since when.
+    /// Servers with errant transactions, and when the first was written.
     pub errant: BTreeMap<ServerNo, u64>,
-    /// Replicas that were set up to follow another one.
+    /// Replicas that were set up to replicate from another replica.
     pub chained: BTreeSet<ServerNo>,
-    /// Servers that stand at an address that is another's.
+    /// Servers at an address that belongs to another server.
     pub strangers: Strangers,
     /// When each recovery was published.
     pub published: BTreeMap<u64, u64>,
-    /// Servers whose process began anew: their switches are as their configuration files have them.
+    /// Servers that have restarted, which reset their settings to those of their configuration files.
     pub restarted: BTreeSet<ServerNo>,
     /// How many acknowledgements a commit waited for when the cluster was adopted; `None` without semi-sync.
     pub semi_sync_acks: Option<u32>,
     /// When starts, decisions and publications were proposed: by node, term and log time.
     pub proposed: BTreeMap<(u64, u64, u64), u64>,
-    /// Operators' requests that were answered.
+    /// Ids of the operator requests that have had a response.
     pub answered: BTreeSet<String>,
     /// The node that is being replaced: one at a time.
     pub replacing: Option<u64>,
-    /// Requests of operators so far.
+    /// Number of operator requests so far.
     pub operations: u64,
-    /// Interesting states it came by.
+    /// Coverage counters.
     pub counts: Counts,
-    /// What the run is about.
     pub kind: Kind,
-    /// What happened.
     pub trace: Trace,
-    /// What must never happen.
     pub checks: Vec<Box<dyn Check>>,
-    /// What did.
     pub violations: Vec<Violation>,
-    /// Polls of tasks of processes that are gone.
+    /// Number of task polls in processes that have ended.
     pub polls: u64,
 }
 
-/// The network as the servers use it among themselves: a lost packet is a late one.
+/// The network between database servers. TCP turns a lost packet into a delayed one.
 struct Ways<'a> {
     net: &'a mut Net,
     rng: &'a mut Rng,
@@ -136,7 +128,8 @@ impl super::fleet::Net for Ways<'_> {
 }
 
 impl World {
-    /// A start or a decision is judged by what was known when it was proposed, however late it is committed.
+    /// Records when a command was proposed. Checkers judge it by what was known then, however late it is
+    /// committed.
     pub fn note_proposal(&mut self, node: u64, term: u64, command: &Command) {
         let judged = matches!(
             command.change,
@@ -151,7 +144,7 @@ impl World {
         }
     }
 
-    /// Lets something happen at `at`, or now if that is past.
+    /// Schedules an action at `at`, or now if that is in the past.
     pub fn at(&mut self, at: u64, due: impl FnOnce(&mut World) + Send + 'static) {
         let at = at.max(self.now);
         self.agenda.push(at, Box::new(due));
@@ -160,25 +153,24 @@ impl World {
         }
     }
 
-    /// Lets something happen after `ms`.
+    /// Schedules an action after `ms`.
     pub fn after(&mut self, ms: u64, due: impl FnOnce(&mut World) + Send + 'static) {
         self.at(self.now + ms, due);
     }
 
-    /// Lets something arrive at `to` from `from`; lost where the way is cut, late where it is slow. Returns whether it
-    /// is on its way.
+    /// Sends a packet that runs `due` on arrival. Returns `false` if the network dropped it.
     pub fn travel(&mut self, from: End, to: End, due: impl FnOnce(&mut World) + Send + 'static) -> bool {
         let Some(delay) = self.net.delay(from, to, &mut self.rng) else { return false };
         self.after(delay, due);
         true
     }
 
-    /// When a recovery was published, true time.
+    /// Returns when a recovery was published.
     pub fn published_at(&self, recovery: u64) -> Option<u64> {
         self.published.get(&recovery).copied()
     }
 
-    /// Notes what happened, and shows it to the checks.
+    /// Records an event and passes it to the checkers.
     pub fn note(&mut self, event: Event) {
         if let Some((Change::Publish { recovery }, _)) = changed(&event) {
             self.published.insert(*recovery, self.now);
@@ -189,31 +181,31 @@ impl World {
         self.trace.push(self.now, event);
     }
 
-    /// Tells what happened, in words.
+    /// Adds a free-text line to the timeline.
     pub fn tell_of(&mut self, what: impl Into<String>) {
         self.note(Event::Told(what.into()));
     }
 
-    /// Harms a way from now on.
+    /// Adds a network fault rule and returns its number.
     pub fn harm(&mut self, from: Select, to: Select, harm: Harm) -> u64 {
         let rule = self.net.harm(from, to, harm);
         self.fleet.paths_changed(self.now);
         rule
     }
 
-    /// Takes a harm away; returns how often it met something.
+    /// Removes a network fault rule and returns how many packets it affected.
     pub fn heal(&mut self, rule: u64) -> u64 {
         let hits = self.net.heal(rule);
         self.fleet.paths_changed(self.now);
         hits
     }
 
-    /// Who listens there.
+    /// Returns the server at an address.
     pub fn server_at(&self, address: &Address) -> Option<ServerNo> {
         self.fleet.server_at(address)
     }
 
-    /// A connection request has come to a server.
+    /// Delivers a connection request to a server.
     pub fn connect_server(&mut self, server: ServerNo, account: Account, from: End) -> Dialled {
         let host = match from {
             End::Node(node) => format!("node{node}"),
@@ -223,12 +215,12 @@ impl World {
         self.fleet.connect(server, &host, account, self.now)
     }
 
-    /// Statements have come to a server.
+    /// Delivers statements to a server.
     pub fn send_to_session(&mut self, session: SessionNo, statements: Vec<Statement>) -> Ticket {
         self.fleet.send(session, statements, self.now)
     }
 
-    /// The end of a connection has come to a server.
+    /// Delivers the closing of a connection to a server.
     pub fn end_session(&mut self, session: SessionNo) {
         self.fleet.hang_up(session, self.now);
     }
@@ -242,16 +234,16 @@ impl World {
             };
             let nodes: Vec<String> = self.nodes.iter().filter_map(words).collect();
             let nodes = nodes.join("\n");
-            panic!("time stands still at {} ms; what happened last:\n{last}\n{nodes}", self.now);
+            panic!("simulated time is stuck at {} ms; last events:\n{last}\n{nodes}", self.now);
         }
     }
 
-    /// Whether something of the servers is due.
+    /// Returns whether the database servers have an event due.
     fn fleet_due(&self) -> bool {
         self.fleet.next_ms().is_some_and(|at| at <= self.now)
     }
 
-    /// When something is due next; no later than `end`.
+    /// Returns when the next event is due, but no later than `end`.
     fn next(&self, end: u64) -> u64 {
         let next = self.agenda.next().map_or(end, |at| at.min(end));
         self.fleet.next_ms().map_or(next, |at| at.min(next))
@@ -265,7 +257,7 @@ impl World {
     }
 }
 
-/// The world, as its parts share it.
+/// A shared handle to the world.
 #[derive(Clone)]
 pub struct Sim {
     shared: Arc<Shared>,
@@ -273,17 +265,17 @@ pub struct Sim {
 
 struct Shared {
     world: Mutex<Option<World>>,
-    /// What was left to be done by those who may hold the world already.
+    /// Actions deferred by callers that may already hold the world's lock.
     left: Mutex<Vec<Due>>,
-    /// Ends the engine's sleep, in tier B.
+    /// Wakes the event loop, in tier B.
     wake: Notify,
     clock: Clock,
-    /// What is of no node's process: operators.
+    /// Tasks outside any node's process, such as operators.
     people: Arc<Tasks>,
 }
 
 impl Sim {
-    /// An empty world; time begins now.
+    /// Creates an empty world at time zero.
     pub fn new(seed: u64, tier: Tier) -> Self {
         let clock = Clock::new(tier);
         let instant = clock.instant(0);
@@ -336,7 +328,7 @@ impl Sim {
         sim
     }
 
-    /// Looks at the world or changes it. Never from within itself.
+    /// Runs `act` with the world locked. Calls must not be nested.
     pub fn with<T>(&self, act: impl FnOnce(&mut World) -> T) -> T {
         let mut locked = self.shared.world.lock().expect(POISON);
         let world = locked.as_mut().expect("the run is not over");
@@ -355,29 +347,28 @@ impl Sim {
         result
     }
 
-    /// The same, if the run is not over.
+    /// Runs `act` with the world locked, or returns `None` if the run is over.
     pub fn try_with<T>(&self, act: impl FnOnce(&mut World) -> T) -> Option<T> {
         let over = self.shared.world.lock().expect(POISON).is_none();
         (!over).then(|| self.with(act))
     }
 
-    /// Leaves something to be done at once, from wherever: the caller may hold the world.
+    /// Defers an action to the event loop, at the current time. The caller may hold the world's lock.
     pub fn leave(&self, due: impl FnOnce(&mut World) + Send + 'static) {
         self.shared.left.lock().expect(POISON).push(Box::new(due));
         self.shared.wake.notify_one();
     }
 
-    /// True time, and waits for it.
     pub fn clock(&self) -> &Clock {
         &self.shared.clock
     }
 
-    /// Starts a task that is of no node's process.
+    /// Spawns a task outside any node's process.
     pub fn start(&self, work: impl Future<Output = ()> + Send + 'static) {
         tokio::spawn(self.shared.people.task(Box::pin(work)));
     }
 
-    /// Lets the world go on until `end`, true milliseconds.
+    /// Runs the simulation until `end`, in simulated milliseconds.
     pub async fn run_until(&self, end: u64) {
         match self.shared.clock.is_turned() {
             true => self.turn_clock_until(end).await,
@@ -385,7 +376,8 @@ impl Sim {
         }
     }
 
-    /// What is due, then the tasks until none can go on, and so on; then straight to the next moment of either.
+    /// Runs tier A's event loop: due events, then tasks until all are idle, then a jump to the next event or
+    /// timer.
     async fn turn_clock_until(&self, end: u64) {
         let clock = &self.shared.clock;
         loop {
@@ -404,7 +396,7 @@ impl Sim {
         }
     }
 
-    /// When anything is due next: now, where it was left to be done.
+    /// Returns when the next event or timer is due, or 0 if there are deferred actions.
     fn next(&self, end: u64) -> u64 {
         if !self.shared.left.lock().expect(POISON).is_empty() {
             return 0;
@@ -413,7 +405,7 @@ impl Sim {
         self.shared.clock.next_ms().map_or(next, |at| at.min(next))
     }
 
-    /// The same where tokio turns the clock.
+    /// Runs tier B's event loop, in which tokio advances the clock.
     async fn sleep_until(&self, end: u64) {
         loop {
             let next = self.turn(end);
@@ -430,7 +422,7 @@ impl Sim {
         }
     }
 
-    /// Everything that is due now; returns when the next is.
+    /// Runs everything that is due now, and returns when the next event is due.
     fn turn(&self, end: u64) -> u64 {
         let left = std::mem::take(&mut *self.shared.left.lock().expect(POISON));
         self.with(|world| {
@@ -452,7 +444,7 @@ impl Sim {
         })
     }
 
-    /// Ends the world and breaks its circles.
+    /// Takes the world out of the handle, which breaks the reference cycles.
     pub fn end(&self) -> World {
         self.shared.world.lock().expect(POISON).take().expect("it ends once")
     }
