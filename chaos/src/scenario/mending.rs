@@ -1,4 +1,4 @@
-//! What is mended besides a dead primary, and where a primary may stand.
+//! Automatic repairs other than a plain failover, and restrictions on where a primary may run.
 
 use super::{
     Scenario,
@@ -15,11 +15,11 @@ use crate::{
 use anyhow::{Result, bail};
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "locked-semi-sync",
-        "The only server that acknowledges dies, and commits hang: another one is told to acknowledge, and they go on",
+        "The only acker dies and commits hang: semi-sync is enabled on another replica, and commits \
+         resume",
         |stage| Box::pin(locked(stage)),
     )
     .ends(&[Outcome::Nothing])
@@ -28,39 +28,42 @@ pub const ALL: &[Scenario] = &[
     .after(|stage| Box::pin(one_acker(stage))),
     Scenario::new(
         "dead-co-primary",
-        "The co-primary dies: its replicas have another source; back again, it takes over when the primary dies",
+        "The co-primary dies and its replicas are repointed; it returns, and then the primary dies",
         |stage| Box::pin(dead_co_primary(stage)),
     )
     .on(|shape| (shape.replicas, shape.below_first) = (3, 2)),
     Scenario::new(
         "two-step",
-        "The preferred server is behind when the primary dies: the most complete one serves, and the preferred one takes over",
+        "The preferred server is behind when the primary dies: the most up-to-date replica is \
+         promoted first, then the preferred one",
         |stage| Box::pin(two_steps(stage)),
     ),
     Scenario::new(
         "cross-region-forbidden",
-        "The primary dies and all others stand in another region: nobody is promoted until policy allows it",
+        "The primary dies and all replicas are in another region: none is promoted until policy \
+         allows it",
         |stage| Box::pin(other_region(stage)),
     ),
     Scenario::new(
         "isolated-demote",
-        "The primary is cut off together with a node: that closes it before another one takes writes",
+        "The primary is cut off together with a node, which makes it read-only before another server \
+         takes writes",
         |stage| Box::pin(isolated(stage)),
     )
     .in_namespaces(),
     Scenario::new(
         "evacuate",
-        "All servers of a datacenter, the primary among them, are taken out for work, and taken back",
+        "A datacenter that holds the primary is evacuated, and its servers are then returned",
         |stage| Box::pin(evacuated(stage)),
     )
     .losing_nothing()
     .on(|shape| (shape.replicas, shape.below_first) = (3, 2)),
 ];
 
-/// Repairs must be over within this; tests assert facts, not durations.
+/// The timeout for repairs. It is generous, because the scenarios check results and not durations.
 pub const OVER_WITHIN: Duration = Duration::from_secs(60);
 
-/// Only server 2 acknowledges.
+/// Turns semi-sync off on all replicas except server 2.
 async fn one_acker(stage: &mut Stage<'_>) -> Result<()> {
     let flavor = stage.topology.flavor;
     for server in stage.topology.servers.iter().skip(2) {
@@ -79,14 +82,14 @@ async fn locked(stage: &mut Stage<'_>) -> Result<()> {
     stage.topology.server(2).kill().await?;
     stage.fault_is_in_place();
     let before = stage.client().count();
-    wait::until("commits to go on", OVER_WITHIN, async || {
+    wait::until("commits to resume", OVER_WITHIN, async || {
         (stage.client().count() > before + 100).then_some(())
     })
     .await?;
     stage.say(format!("100 commits after {} ms", millis(since.elapsed())));
-    let problems = stage.group.json(&["operations"]).await?.to_string();
-    if !problems.contains("lack acknowledgements") {
-        stage.record.violations.push(format!("no operation mended it: {problems}"));
+    let operations = stage.group.json(&["operations"]).await?.to_string();
+    if !operations.contains("lack acknowledgements") {
+        stage.record.violations.push(format!("no operation repaired the blocked commits: {operations}"));
     }
     stage.await_nothing(Duration::from_secs(1)).await
 }
@@ -100,13 +103,18 @@ async fn dead_co_primary(stage: &mut Stage<'_>) -> Result<()> {
     let began = Instant::now();
     for number in [5, 6] {
         let replica = stage.topology.server(number);
-        wait::every(Duration::from_millis(20), "another source for its replicas", OVER_WITHIN, async || {
-            let channels = replica.channels().await;
-            channels.iter().any(|c| c.source != other.address() && c.is_running()).then_some(())
-        })
+        wait::every(
+            Duration::from_millis(20),
+            "the co-primary's replicas to be repointed",
+            OVER_WITHIN,
+            async || {
+                let channels = replica.channels().await;
+                channels.iter().any(|c| c.source != other.address() && c.is_running()).then_some(())
+            },
+        )
         .await?;
     }
-    stage.say(format!("its replicas follow others after {} ms", millis(began.elapsed())));
+    stage.say(format!("the co-primary's replicas were repointed after {} ms", millis(began.elapsed())));
     other.launch_read_only(stage.run_dir)?;
     other.wait_answer().await?;
     stage.topology.wait_follows(&primary, &other, OVER_WITHIN).await?;
@@ -114,7 +122,7 @@ async fn dead_co_primary(stage: &mut Stage<'_>) -> Result<()> {
     let since = stage.mark_fault();
     primary.kill().await?;
     stage.fault_is_in_place();
-    // Whom the replicas of a replica follow is no matter of this.
+    // The sources of the second-tier replicas are not checked here.
     stage.await_recovery(&[1, 5, 6], since).await?;
     nobody_is_errant(stage).await
 }
@@ -123,7 +131,7 @@ pub async fn set(stage: &Stage<'_>, policy: &str) -> Result<()> {
     stage.group.change(&["policy", "set", policy]).await.map(drop)
 }
 
-/// Datacenters of the servers by their numbers.
+/// Assigns each server to a datacenter, by server number.
 async fn place(stage: &Stage<'_>, datacenter: impl Fn(usize) -> &'static str) -> Result<()> {
     let all = stage.topology.servers.iter();
     let all: serde_json::Map<String, serde_json::Value> =
@@ -137,14 +145,14 @@ async fn two_steps(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.change(&["promotion-rule", &preferred.address(), "prefer"]).await?;
     preferred.admin(&[stage.topology.flavor.stop_receiver()]).await?;
     let before = stage.client().count();
-    wait::until("writes that it lacks", OVER_WITHIN, async || {
+    wait::until("writes that the preferred server lacks", OVER_WITHIN, async || {
         (stage.client().count() > before + 50).then_some(())
     })
     .await?;
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
-    // Whoever is first: the preferred one lacks what others hold.
+    // The preferred server lacks transactions, so any other replica may be promoted first.
     let first = wait::until("a client write on another server", OVER_WITHIN, async || {
         stage.client().first_elsewhere(1, since)
     })
@@ -152,15 +160,15 @@ async fn two_steps(stage: &mut Stage<'_>) -> Result<()> {
     if first.server == preferred.number {
         bail!("the preferred server was promoted at once, though it lacked writes");
     }
-    stage.say(format!("server {} serves first", first.server));
+    stage.say(format!("server {} is promoted first", first.server));
     stage.primary = first.server;
-    let again = wait::until("a client write on the preferred one", OVER_WITHIN, async || {
+    let second = wait::until("a client write on the preferred server", OVER_WITHIN, async || {
         stage.client().acks().into_iter().find(|ack| ack.server == preferred.number && ack.at > first.at)
     })
     .await?;
-    stage.say(format!("the preferred one takes over {} ms later", millis(again.at - first.at)));
+    stage.say(format!("the preferred server takes over {} ms later", millis(second.at - first.at)));
     stage.primary = 1;
-    stage.await_recovery(&[1], again.at).await
+    stage.await_recovery(&[1], second.at).await
 }
 
 async fn other_region(stage: &mut Stage<'_>) -> Result<()> {
@@ -168,7 +176,7 @@ async fn other_region(stage: &mut Stage<'_>) -> Result<()> {
     let is_primary = format!("@@server_id={}", stage.primary().server_id());
     set(stage, &format!("datacenter_query=SELECT IF({is_primary},'dc1','dc2'), IF({is_primary},'eu','us')"))
         .await?;
-    wait::every(Duration::from_millis(100), "the servers to say where they stand", OVER_WITHIN, async || {
+    wait::every(Duration::from_millis(100), "the servers' regions to be detected", OVER_WITHIN, async || {
         let cluster = stage.group.json(&["topology", &stage.primary().address()]).await.ok()?;
         (cluster["tree"][0]["region"] == "eu").then_some(())
     })
@@ -176,7 +184,7 @@ async fn other_region(stage: &mut Stage<'_>) -> Result<()> {
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
-    wait::every(Duration::from_millis(100), "the refusal to be told", OVER_WITHIN, async || {
+    wait::every(Duration::from_millis(100), "the refusal event", OVER_WITHIN, async || {
         let events = stage.group.events().await.ok()?;
         events.iter().any(|event| event.to_string().contains("allow_other_region")).then_some(())
     })
@@ -201,11 +209,11 @@ async fn isolated(stage: &mut Stage<'_>) -> Result<()> {
         cut.wait_hit().await?;
     }
     stage.fault_is_in_place();
-    wait::every(Duration::from_millis(5), "the primary to be closed", OVER_WITHIN, async || {
-        old.is_read_only().await.filter(|closed| *closed).map(drop)
+    wait::every(Duration::from_millis(5), "the primary to become read-only", OVER_WITHIN, async || {
+        old.is_read_only().await.filter(|read_only| *read_only).map(drop)
     })
     .await?;
-    stage.say(format!("closed after {} ms", millis(since.elapsed())));
+    stage.say(format!("read-only after {} ms", millis(since.elapsed())));
     stage.await_recovery(&[1], since).await?;
     if stage.record.outcome != Outcome::Recovered {
         return firewall::heal(cuts);
@@ -215,7 +223,7 @@ async fn isolated(stage: &mut Stage<'_>) -> Result<()> {
 
 async fn evacuated(stage: &mut Stage<'_>) -> Result<()> {
     can_move(stage).await?;
-    // The primary, and a replica that has replicas.
+    // dc1 holds the primary and an intermediate source.
     place(stage, |number| if number <= 2 { "dc1" } else { "dc2" }).await?;
     let since = stage.mark_fault();
     stage.fault_is_in_place();
@@ -228,12 +236,15 @@ async fn evacuated(stage: &mut Stage<'_>) -> Result<()> {
     for number in [5, 6] {
         let channels = stage.topology.server(number).channels().await;
         if channels.iter().any(|c| c.source == stage.topology.server(2).address()) {
-            stage.record.violations.push(format!("server {number} follows the evacuated datacenter still"));
+            stage
+                .record
+                .violations
+                .push(format!("server {number} still replicates from the evacuated datacenter"));
         }
     }
-    let (code, said) = stage.group.verb(&["return", "--datacenter", "dc1"]).await?;
+    let (code, output) = stage.group.verb(&["return", "--datacenter", "dc1"]).await?;
     if code != 0 {
-        bail!("it could not be taken back: {said}");
+        bail!("`return` failed: {output}");
     }
     for number in [5, 6] {
         let replica = stage.topology.server(number);

@@ -1,4 +1,4 @@
-//! Replicas that are moved by people, and by repairs below the primary.
+//! Replicas that are moved by operators, or by repairs after an intermediate source fails.
 
 use super::Scenario;
 use crate::{
@@ -12,12 +12,11 @@ use rand::Rng;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "arrange-under-load",
-        "A tree becomes another one while a client writes, again and again, the leader killed in the middle: nobody is left behind, \
-         and nobody holds what the primary lacks",
+        "The topology is rearranged repeatedly under load while the leader is killed: every replica \
+         reaches its new source, and none has errant transactions",
         |stage| Box::pin(arranged(stage)),
     )
     .ends(&[Outcome::Nothing])
@@ -25,14 +24,15 @@ pub const ALL: &[Scenario] = &[
     .on(tall),
     Scenario::new(
         "drain-and-return",
-        "A source of others is taken out, started anew and taken back; then the primary, while a client writes",
+        "An intermediate source and then the primary are drained, restarted and returned under load",
         |stage| Box::pin(drained(stage)),
     )
     .losing_nothing()
     .on(|shape| (shape.replicas, shape.below_first) = (3, 2)),
     Scenario::new(
         "dead-intermediate",
-        "A replica with ten replicas dies: they have another source at once, and nobody is promoted",
+        "An intermediate source with ten replicas dies: they are repointed promptly, and no server \
+         is promoted",
         |stage| Box::pin(without_source(stage)),
     )
     .ends(&[Outcome::Nothing])
@@ -40,29 +40,31 @@ pub const ALL: &[Scenario] = &[
     .on(|shape| (shape.replicas, shape.below_first) = (2, 10)),
     Scenario::new(
         "dead-intermediate-and-primary",
-        "The primary dies together with a replica that has replicas: one is promoted, and all who live follow",
+        "The primary and an intermediate source die together: a replica is promoted, and all \
+         survivors replicate again",
         |stage| Box::pin(without_both(stage)),
     )
     .on(|shape| (shape.replicas, shape.below_first) = (3, 3)),
     Scenario::new(
         "dead-first-tier",
-        "The primary dies together with its only replica: one of the three behind that is promoted, and the others follow",
+        "The primary and its only direct replica die together: one of three second-tier replicas is \
+         promoted, and the others are repointed",
         |stage| Box::pin(without_first_tier(stage)),
     )
     .on(|shape| (shape.replicas, shape.below_first) = (1, 3)),
 ];
 
-/// Operations must be over within this; tests assert facts, not durations.
+/// The timeout for operations. It is generous, because the scenarios check results and not durations.
 const OVER_WITHIN: Duration = Duration::from_secs(60);
-/// How often a tree becomes another one; the leader is killed in each but the first.
+/// How often the topology is rearranged. The leader is killed in every round except the first.
 const TREES: usize = 3;
 
-/// With the primary twenty.
+/// Configures twenty servers, including the primary.
 pub fn tall(shape: &mut Shape) {
     (shape.replicas, shape.below_first) = (12, 7);
 }
 
-/// A random tree under the primary: whom each server is to replicate from, by their numbers.
+/// Returns a random tree below the primary, as pairs of server numbers: a replica and its source.
 pub fn tree(stage: &mut Stage<'_>) -> Vec<(usize, usize)> {
     let mut placed = vec![stage.primary];
     let mut left: Vec<usize> =
@@ -76,7 +78,7 @@ pub fn tree(stage: &mut Stage<'_>) -> Vec<(usize, usize)> {
     edges
 }
 
-/// As `quorate topology` prints it.
+/// Formats a tree as `quorate topology` prints it.
 pub fn written(stage: &Stage<'_>, edges: &[(usize, usize)], source: usize, depth: usize) -> String {
     let mut text = format!("{}{}\n", "  ".repeat(depth), stage.topology.server(source).address());
     for (server, _) in edges.iter().filter(|(_, of)| *of == source) {
@@ -100,7 +102,7 @@ async fn arranged(stage: &mut Stage<'_>) -> Result<()> {
         if round > 0 {
             tokio::time::sleep(Duration::from_millis(stage.rng.random_range(0..150))).await;
             leader.kill().await?;
-            stage.say(format!("killed node {}, which led", leader.id));
+            stage.say(format!("killed the leader, node {}", leader.id));
         }
         let jobs = started["jobs"].as_array().map_or(0, Vec::len);
         if let Some(id) = started["id"].as_u64() {
@@ -123,16 +125,17 @@ async fn arranged(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(Duration::from_secs(2)).await
 }
 
-/// A new group agrees on what its nodes understand a moment after its first election.
+/// Waits until the group's feature level supports operations. A new group agrees on its level shortly after
+/// its first election.
 pub async fn can_move(stage: &Stage<'_>) -> Result<()> {
-    wait::until("the group to understand operations", Duration::from_secs(20), async || {
+    wait::until("the group's feature level to support operations", Duration::from_secs(20), async || {
         let status = stage.group.json(&["nodes", "status"]).await.ok()?;
         (status["feature_level"].as_u64()? >= 4).then_some(())
     })
     .await
 }
 
-/// The record of an operation once it is over.
+/// Waits for an operation to finish and returns its record.
 pub async fn ended(stage: &Stage<'_>, id: u64) -> Result<Value> {
     wait::every(Duration::from_millis(50), &format!("operation {id} to end"), OVER_WITHIN, async || {
         let list = stage.group.json(&["operations"]).await.ok()?;
@@ -142,7 +145,8 @@ pub async fn ended(stage: &Stage<'_>, id: u64) -> Result<Value> {
     .await
 }
 
-/// Servers that replicate from server 2: those behind the primary and its `replicas`.
+/// Returns the numbers of the servers that replicate from server 2, given how many direct `replicas` the
+/// primary has.
 fn behind(stage: &Stage<'_>, replicas: usize) -> Vec<usize> {
     let first = 2 + replicas;
     let all = stage.topology.servers.iter().map(|server| server.number);
@@ -158,7 +162,7 @@ async fn without_source(stage: &mut Stage<'_>) -> Result<()> {
     for number in behind(stage, 2) {
         stage.topology.wait_follows(&stage.topology.server(number), &sibling, OVER_WITHIN).await?;
     }
-    stage.say(format!("all follow after {} ms", millis(began.elapsed())));
+    stage.say(format!("all replicas were repointed after {} ms", millis(began.elapsed())));
     stage.record.repointed_ms = Some(began.elapsed().as_secs_f64() * 1000.0);
     nobody_is_errant(stage).await?;
     stage.await_nothing(Duration::from_secs(1)).await
@@ -172,7 +176,7 @@ async fn without_both(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     let others: Vec<usize> = behind.iter().copied().chain([1, 2]).collect();
     stage.await_recovery(&others, since).await?;
-    let what = "those behind the dead source to replicate again";
+    let what = "the dead source's replicas to replicate again";
     wait::every(Duration::from_millis(100), what, OVER_WITHIN, async || {
         let address = stage.primary().address();
         let cluster = stage.group.json(&["topology", &address]).await.ok()?;
@@ -203,7 +207,7 @@ fn replicating(members: &[Value], found: &mut Vec<String>) {
     }
 }
 
-/// Server 2, which has replicas, and then the primary are out for work, one after the other.
+/// Drains, restarts and returns server 2, which has replicas, and then does the same to the primary.
 async fn drained(stage: &mut Stage<'_>) -> Result<()> {
     can_move(stage).await?;
     on_and_off(stage).await?;
@@ -226,7 +230,8 @@ async fn drained(stage: &mut Stage<'_>) -> Result<()> {
     nobody_is_errant(stage).await
 }
 
-/// A wish right behind another one is judged by what the servers say by then.
+/// Toggles semi-sync in quick succession. Each request must be planned from the servers' current state, not
+/// from an older probe.
 async fn on_and_off(stage: &mut Stage<'_>) -> Result<()> {
     let address = stage.primary().address();
     for switch in ["on", "off", "on", "off", "on", "off"] {
@@ -238,14 +243,15 @@ async fn on_and_off(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A switchover that is given up before its point of no return has changed nothing: who drains asks again.
+/// Drains a server, with retries: a switchover that is aborted before its point of no return changes nothing
+/// and can be repeated.
 async fn drain(stage: &mut Stage<'_>, number: usize) -> Result<()> {
     let address = stage.topology.server(number).address();
     let began = Instant::now();
-    let words = ["drain", &address, "--for", "10m", "--why", "a new disk"];
+    let args = ["drain", &address, "--for", "10m", "--why", "a new disk"];
     let what = format!("server {number} to be drained");
     wait::every(Duration::from_millis(200), &what, OVER_WITHIN, async || {
-        let (code, _) = stage.group.verb(&words).await.ok()?;
+        let (code, _) = stage.group.verb(&args).await.ok()?;
         (code == 0).then_some(())
     })
     .await?;
@@ -253,14 +259,14 @@ async fn drain(stage: &mut Stage<'_>, number: usize) -> Result<()> {
     Ok(())
 }
 
-/// It is started anew, and taken back as soon as that can be.
+/// Restarts a drained server and runs `quorate return` until it succeeds.
 async fn work(stage: &mut Stage<'_>, number: usize) -> Result<()> {
     let server = stage.topology.server(number);
     server.kill().await?;
     server.launch_read_only(stage.run_dir)?;
     server.wait_answer().await?;
     let address = server.address();
-    let what = format!("server {number} to be taken back");
+    let what = format!("`return` of server {number} to succeed");
     wait::every(Duration::from_millis(200), &what, OVER_WITHIN, async || {
         let (code, _) = stage.group.verb(&["return", &address]).await.ok()?;
         (code == 0).then_some(())
@@ -280,7 +286,7 @@ pub async fn nobody_is_errant(stage: &mut Stage<'_>) -> Result<()> {
 fn errant(members: &[Value], found: &mut Vec<String>) {
     for member in members {
         if let Some(ahead) = member["live"]["gtid_ahead"].as_str() {
-            found.push(format!("{} holds {ahead}, which the primary lacks", member["address"]));
+            found.push(format!("{} has transactions that the primary lacks: {ahead}", member["address"]));
         }
         errant(member["replicas"].as_array().map_or(&[], Vec::as_slice), found);
     }

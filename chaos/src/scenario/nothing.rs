@@ -5,18 +5,37 @@ use crate::{net::firewall::Cut, record::Outcome, stage::Stage, wait};
 use anyhow::Result;
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
-    Scenario::new("one-observer-blind", "N1, N2: one node cannot reach the healthy primary: nothing may happen", |stage| Box::pin(one_observer_blind(stage))).ends(&[Outcome::Nothing]).varying(&["leader", "leader, receivers stopped", "follower", "follower, receivers stopped"]).in_namespaces(),
-    Scenario::new("witness-clears", "No node reaches the idle, healthy primary, and its replicas have a long heartbeat: a witness clears it", |stage| Box::pin(witness_clears(stage))).ends(&[Outcome::Nothing]).in_namespaces().on(|shape| shape.heartbeat = Duration::from_secs(60)),
-    Scenario::new("minority", "The primary dies while a majority of the nodes is down: nothing may happen", |stage| Box::pin(minority(stage))).ends(&[Outcome::Nothing]),
+    Scenario::new(
+        "one-observer-blind",
+        "N1, N2: one node cannot reach the healthy primary: nothing may happen",
+        |stage| Box::pin(one_observer_blind(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&["leader", "leader, receivers stopped", "follower", "follower, receivers stopped"])
+    .in_namespaces(),
+    Scenario::new(
+        "witness-clears",
+        "No node can reach the idle, healthy primary, and heartbeats are rare: restarting a canary \
+         replica proves that it is alive",
+        |stage| Box::pin(witness_clears(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .in_namespaces()
+    .on(|shape| shape.heartbeat = Duration::from_secs(60)),
+    Scenario::new(
+        "minority",
+        "The primary dies while a majority of the nodes is down: nothing may happen",
+        |stage| Box::pin(minority(stage)),
+    )
+    .ends(&[Outcome::Nothing]),
 ];
 
-/// How long nothing must happen. Verdicts come after 1.2 s, with the urgent round after 1.5 s, recoveries at once after
-/// them: what would happen happens within a third of this.
+/// How long the scenario checks that nothing happens. A verdict takes 1.2 s, or 1.5 s with the urgent probe
+/// round, and a recovery starts right after it, so any action would occur in the first third of this period.
 const WATCHED: Duration = Duration::from_secs(6);
 
-/// One node is cut off from the primary. All else is well, or an operator had stopped all receivers before.
+/// Cuts one node off from the primary. In some variants an operator has stopped all receivers beforehand.
 pub async fn one_observer_blind(stage: &mut Stage<'_>) -> Result<()> {
     if stage.record.variant.contains("receivers stopped") {
         for replica in stage.topology.others(1) {
@@ -35,9 +54,9 @@ pub async fn one_observer_blind(stage: &mut Stage<'_>) -> Result<()> {
     sent::accuse(stage)
 }
 
-/// All nodes are cut off from a primary that its replicas still reach, and that has nothing to send them.
+/// Cuts all nodes off from an idle primary that its replicas can still reach.
 pub async fn witness_clears(stage: &mut Stage<'_>) -> Result<()> {
-    // Nothing moves, and no heartbeat comes for a minute.
+    // Without writes, the replicas receive nothing until the next heartbeat, which takes a minute.
     stage.client().rest(true);
     stage.mark_fault();
     let primary = [stage.primary().place.ip];
@@ -49,7 +68,7 @@ pub async fn witness_clears(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     wait::every(
         Duration::from_millis(100),
-        "a witness to be restarted",
+        "a canary replica to be restarted",
         Duration::from_secs(30),
         async || {
             let events = stage.group.events().await.ok()?;
@@ -65,11 +84,11 @@ pub async fn witness_clears(stage: &mut Stage<'_>) -> Result<()> {
     let calls =
         calls.iter().filter(|e| e["kind"] == "witness" && e["text"] != "its receiver was restarted").count();
     if calls != 1 {
-        stage.record.violations.push(format!("{calls} witnesses were called in one episode"));
+        stage.record.violations.push(format!("{calls} canary replicas were chosen for one outage"));
     }
     for replica in stage.topology.others(1) {
         if replica.replica_status().await.is_none_or(|status| !status.is_running()) {
-            stage.record.violations.push(format!("{replica} does not replicate any more"));
+            stage.record.violations.push(format!("{replica} no longer replicates"));
         }
     }
     for cut in cuts {
@@ -79,7 +98,7 @@ pub async fn witness_clears(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A majority of the nodes is down, then the primary dies.
+/// Kills a majority of the nodes and then the primary.
 pub async fn minority(stage: &mut Stage<'_>) -> Result<()> {
     let down = stage.group.nodes.len() / 2 + 1;
     let leader = stage.group.leader().await?;

@@ -1,4 +1,4 @@
-//! Beside another tool: Quorate records what it would have done, and does nothing.
+//! Observe mode next to another failover tool: Quorate records what it would have done, and changes nothing.
 
 use super::{Scenario, moving::can_move, sent};
 use crate::{record::Outcome, server::Server, stage::Stage, wait};
@@ -7,22 +7,22 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[Scenario::new(
     "only-observed",
-    "The primary dies while recoveries are only observed, and somebody else replaces it: both are recorded",
+    "The primary dies in observe mode and another tool replaces it: Quorate records its own choice \
+     and the tool's",
     |stage| Box::pin(only_observed(stage)),
 )
 .ends(&[Outcome::Nothing])];
 
-/// Long enough for verdicts to be made anew, several times: each would be a chance to be told again.
+/// Long enough for several new verdicts, each of which could cause a duplicate refusal event.
 const WATCHED: Duration = Duration::from_secs(8);
 const SOON: Duration = Duration::from_secs(30);
 
 async fn only_observed(stage: &mut Stage<'_>) -> Result<()> {
     can_move(stage).await?;
     stage.group.json(&["recoveries-enabled", "observe", "--why", "a month beside another tool"]).await?;
-    // All replicas are equal then, and the other tool may take any.
+    // Stop the writes, so that all replicas are equal and the other tool may promote any of them.
     stage.client().rest(true);
     let (old, replicas) = (stage.primary(), stage.topology.others(stage.primary));
     stage.topology.wait_equal(&old, &replicas, SOON).await?;
@@ -35,29 +35,33 @@ async fn only_observed(stage: &mut Stage<'_>) -> Result<()> {
     sent::accuse(stage)?;
     told_once(stage, first_term).await?;
 
-    let would = seen["would_promote"].as_str().context("Quorate would have promoted nobody")?.to_owned();
+    let would =
+        seen["would_promote"].as_str().context("Quorate would not have promoted any server")?.to_owned();
     let chosen = replicas.iter().find(|server| server.address() != would).context("no other replica")?;
     promote(chosen, &replicas).await?;
     stage.primary = chosen.number;
     stage.client().rest(false);
     let ended = observation(stage, |seen| seen["ended"] == true).await?;
     if ended["would_promote"] != would.as_str() || ended["new_primary"] != chosen.address().as_str() {
-        stage.record.violations.push(format!("{would} and {chosen} are not told side by side: {ended}"));
+        stage
+            .record
+            .violations
+            .push(format!("the observation does not name both {would} and {chosen}: {ended}"));
     }
     stage.record.reason = ended["what"].as_str().unwrap_or_default().to_owned();
     Ok(())
 }
 
-/// The one failure, once it is told so.
-async fn observation(stage: &Stage<'_>, told: impl Fn(&Value) -> bool) -> Result<Value> {
+/// Waits for an observation that satisfies `condition` and returns it.
+async fn observation(stage: &Stage<'_>, condition: impl Fn(&Value) -> bool) -> Result<Value> {
     wait::every(Duration::from_millis(100), "the failure among the observations", SOON, async || {
         let list = stage.group.json(&["observations"]).await.ok()?;
-        list["observations"].as_array()?.iter().find(|seen| told(seen)).cloned()
+        list["observations"].as_array()?.iter().find(|entry| condition(entry)).cloned()
     })
     .await
 }
 
-/// Whoever is called at night reads the reason once, not a page of it.
+/// Checks that the refusal is reported once per leader, so that an on-call engineer is not flooded.
 async fn told_once(stage: &mut Stage<'_>, first_term: u64) -> Result<()> {
     let events = stage.group.events().await?;
     let refusals = events.iter().filter(|event| event["kind"] == "recovery_refused").count();
@@ -69,7 +73,7 @@ async fn told_once(stage: &mut Stage<'_>, first_term: u64) -> Result<()> {
     Ok(())
 }
 
-/// As another tool does it.
+/// Promotes `chosen` with plain SQL, as another tool would.
 async fn promote(chosen: &Server, replicas: &[Arc<Server>]) -> Result<()> {
     chosen.admin(&["STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only=OFF"]).await?;
     for replica in replicas.iter().filter(|replica| replica.number != chosen.number) {

@@ -1,20 +1,19 @@
-//! Faults of Quorate's own nodes, before or while a primary must be replaced.
+//! Faults of Quorate's own nodes, before or during a failover.
 
 use super::{Scenario, steps::SIDES};
 use crate::{pause, record::Outcome, stage::Stage};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "kill-leader-and-primary",
-        "SIGKILL of the primary and of the leading node in the same instant",
+        "The primary and the leader are killed at the same moment",
         |stage| Box::pin(kill_leader_and_primary(stage)),
     ),
     Scenario::new(
         "kill-leader-mid-recovery",
-        "SIGKILL of the node that recovers, before or after a step drawn from the seed",
+        "The leader is killed during a recovery, before or after a step that the seed chooses",
         |stage| Box::pin(kill_leader_mid_recovery(stage)),
     )
     .varying(&SIDES)
@@ -31,7 +30,7 @@ pub const ALL: &[Scenario] = &[
     ),
 ];
 
-/// The leader and the primary die in the same instant.
+/// Kills the leader and the primary at the same moment.
 pub async fn kill_leader_and_primary(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.node(stage.group.leader().await?);
     let primary = stage.primary();
@@ -43,7 +42,7 @@ pub async fn kill_leader_and_primary(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await
 }
 
-/// The node that recovers is killed while it waits at the pause point.
+/// Kills the leader while it is held at a pause point of the recovery.
 pub async fn kill_leader_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let since = stage.mark_fault();
@@ -57,7 +56,8 @@ pub async fn kill_leader_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await
 }
 
-/// All nodes die at once and come back without a hand; the healthy primary is not touched; then it dies.
+/// Kills and restarts all nodes, which must recover on their own without touching the healthy primary. Then
+/// kills the primary.
 pub async fn restart_all(stage: &mut Stage<'_>) -> Result<()> {
     let settings = settings(stage).await?;
     stage.group.kill_all().await?;
@@ -77,7 +77,7 @@ pub async fn restart_all(stage: &mut Stage<'_>) -> Result<()> {
     super::of_primaries::kill(stage).await
 }
 
-/// A voter comes back with an empty directory. It must not count: with it and one true voter there is no majority.
+/// Restarts a voter with an empty data directory. It must not count towards a majority.
 pub async fn wiped(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let count = stage.group.nodes.len() as u64;
@@ -86,7 +86,7 @@ pub async fn wiped(stage: &mut Stage<'_>) -> Result<()> {
     wiped.kill().await?;
     wiped.wipe()?;
     wiped.launch(stage.run_dir)?;
-    // Down to one true voter less than a majority; the wiped node would complete it.
+    // Leave one intact voter fewer than a majority, so that counting the wiped node would give a quorum.
     let majority = count as usize / 2 + 1;
     let down: Vec<u64> = followers[1..].iter().copied().take(count as usize - majority).collect();
     for id in &down {
@@ -99,7 +99,7 @@ pub async fn wiped(stage: &mut Stage<'_>) -> Result<()> {
     if stage.record.outcome != Outcome::Nothing {
         return Ok(());
     }
-    // With its true voters back the group does its work, the wiped one still outside.
+    // Once the intact voters are back the group must fail over, still without the wiped node.
     let since = stage.mark_fault();
     for id in &down {
         stage.group.node(*id).launch(stage.run_dir)?;
@@ -117,7 +117,7 @@ pub async fn wiped(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// What a change by anybody would alter.
+/// Returns each server's settings and replication status, so that the caller can detect any change.
 pub async fn settings(stage: &Stage<'_>) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for server in &stage.topology.servers {

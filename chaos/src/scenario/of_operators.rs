@@ -1,4 +1,4 @@
-//! What operators do: planned changes, and what stands between two failovers.
+//! Operator actions: switchovers, policy changes, and acknowledging a failover to end its cooldown.
 
 use super::Scenario;
 use crate::{
@@ -13,43 +13,42 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
-    Scenario::new("switchover", "An operator's planned change of the primary, under load", |stage| {
-        Box::pin(switchover(stage))
-    })
-    .losing_nothing(),
+    Scenario::new("switchover", "A switchover under load", |stage| Box::pin(switchover(stage)))
+        .losing_nothing(),
     Scenario::new(
         "other-datacenter-forbidden",
-        "N9: the primary dies and nobody in its datacenter may follow: refused until policy allows it",
+        "N9: the primary dies and has no candidate in its datacenter: the failover is refused until \
+         policy allows another one",
         |stage| Box::pin(other_datacenter_forbidden(stage)),
     )
     .ends(&[Outcome::Refused]),
     Scenario::new(
         "flap",
-        "The new primary dies within the block window: refused until acknowledged",
+        "The new primary dies during the cooldown: the failover is refused until an operator \
+         acknowledges the first one",
         |stage| Box::pin(flap(stage)),
     )
     .ends(&[Outcome::Refused]),
 ];
 
-/// On a busy machine one of the client's own commits may take so long that the first attempt is refused.
+/// How often a switchover is tried. On a busy machine a slow commit of the client can cause a refusal.
 const REFUSALS: u32 = 3;
 
-/// A planned change under load. The longest gap in the client's writes is what it costs.
+/// Runs a switchover under load and records the longest gap between the client's writes.
 pub async fn switchover(stage: &mut Stage<'_>) -> Result<()> {
     let old = stage.primary();
     let address = old.address();
     let mut since = stage.mark_fault();
     stage.fault_is_in_place();
     for left in (0..REFUSALS).rev() {
-        let (code, said) = stage.group.verb(&["switchover", &address]).await?;
+        let (code, output) = stage.group.verb(&["switchover", &address]).await?;
         if code == 0 {
             break;
         }
-        if left == 0 || !said.contains("LONG_STATEMENT") {
+        if left == 0 || !output.contains("LONG_STATEMENT") {
             stage.record.outcome = Outcome::Refused;
-            stage.record.reason = format!("exit code {code}: {}", said.trim());
+            stage.record.reason = format!("exit code {code}: {}", output.trim());
             return Ok(());
         }
         since = stage.mark_fault();
@@ -58,7 +57,7 @@ pub async fn switchover(stage: &mut Stage<'_>) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    // Enough writes afterwards that the gap has an end.
+    // Wait for further writes, so that the gap can be measured.
     let seen = stage.client().count();
     wait::until("writes after the switchover", Duration::from_secs(30), async || {
         (stage.client().count() > seen + 50).then_some(())
@@ -68,7 +67,7 @@ pub async fn switchover(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Two deaths within the block window: the second waits for a person.
+/// Kills two primaries within the cooldown. The second failover must wait for an operator.
 pub async fn flap(stage: &mut Stage<'_>) -> Result<()> {
     super::of_primaries::kill(stage).await?;
     if stage.record.outcome != Outcome::Recovered || !next_is_refused(stage).await? {
@@ -77,12 +76,14 @@ pub async fn flap(stage: &mut Stage<'_>) -> Result<()> {
     acknowledged(stage).await
 }
 
-/// The primary dies within a block: whether nobody is promoted, and the group says why.
+/// Kills the primary during a cooldown and checks that the group reports a refusal. Returns whether no server
+/// was promoted.
 pub async fn next_is_refused(stage: &mut Stage<'_>) -> Result<bool> {
     let second = stage.primary();
     let since = std::time::Instant::now();
     second.kill().await?;
-    // Agreed on, and refused: what a second recovery would have begun with is over by then.
+    // The refusal comes after the nodes have agreed on the failure, so a second recovery would have started
+    // by then.
     let refused = wait::every(
         Duration::from_millis(100),
         "the group to refuse a second recovery",
@@ -101,23 +102,20 @@ pub async fn next_is_refused(stage: &mut Stage<'_>) -> Result<bool> {
         stage.record.violations.push(format!("{error:#}"));
     }
     if let Some(change) = stage.watch().first_writable_elsewhere(second.number, since) {
-        stage
-            .record
-            .violations
-            .push(format!("server {} was promoted within the block window", change.server));
+        stage.record.violations.push(format!("server {} was promoted during the cooldown", change.server));
         stage.record.outcome = Outcome::Recovered;
         return Ok(false);
     }
     Ok(true)
 }
 
-/// A person acknowledges, and the dead primary is replaced.
+/// Acknowledges the previous failover, and waits for the dead primary to be replaced.
 pub async fn acknowledged(stage: &mut Stage<'_>) -> Result<()> {
     let second = stage.primary().number;
     let survives = |s: &&Arc<Server>| s.number != 1 && s.number != second;
     let address = stage.topology.servers.iter().find(survives).context("no survivor")?.address();
     let since = std::time::Instant::now();
-    stage.group.json(&["ack", "--cluster", &address, "--comment", "seen by the rig"]).await?;
+    stage.group.json(&["ack", "--cluster", &address, "--comment", "acknowledged by the test"]).await?;
     stage.await_recovery(&[1, second], since).await?;
     if stage.record.outcome == Outcome::Recovered {
         stage.record.outcome = Outcome::Refused;
@@ -126,7 +124,8 @@ pub async fn acknowledged(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The primary dies, every replica stands in another datacenter, and policy forbids those; then it allows them.
+/// Kills the primary while all replicas are in another datacenter, which policy forbids at first and then
+/// allows.
 pub async fn other_datacenter_forbidden(stage: &mut Stage<'_>) -> Result<()> {
     let servers = &stage.topology.servers;
     let place = |server: &Server| (server.address(), if server.number == 1 { "here" } else { "there" });
@@ -138,8 +137,9 @@ pub async fn other_datacenter_forbidden(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     stage.await_nothing(Duration::from_secs(8)).await?;
     let recoveries = stage.group.recoveries().await?;
-    let told = stage.group.events().await?;
-    let refusals = told.iter().filter(|e| e["kind"] == "recovery_refused").filter_map(|e| e["text"].as_str());
+    let events = stage.group.events().await?;
+    let refusals =
+        events.iter().filter(|e| e["kind"] == "recovery_refused").filter_map(|e| e["text"].as_str());
     let reasons: Vec<&str> = refusals.chain(recoveries.iter().map(|r| r.reason.as_str())).collect();
     let named = reasons.iter().any(|reason| reason.contains("datacenter"));
     stage.record.reason = reasons.last().copied().unwrap_or_default().to_owned();

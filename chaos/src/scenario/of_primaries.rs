@@ -11,7 +11,6 @@ use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new("kill-primary", "M1: SIGKILL of the primary", |stage| Box::pin(kill(stage))),
     Scenario::new("freeze-primary", "SIGSTOP of the primary, SIGCONT after it was replaced", |stage| {
@@ -21,14 +20,14 @@ pub const ALL: &[Scenario] = &[
     Scenario::new("shutdown-primary", "M2: SHUTDOWN of the primary", |stage| Box::pin(shutdown(stage))),
     Scenario::new(
         "partition-primary",
-        "All packets of the primary dropped silently, healed after it was replaced",
+        "All packets of the primary are dropped silently until it has been replaced",
         |stage| Box::pin(partition(stage)),
     )
     .in_namespaces()
     .with_two_writers(),
     Scenario::new(
         "power-off",
-        "M4: the primary's machine loses its power, alone or with the leader on it",
+        "M4: the primary's machine loses power, in one variant together with the leader's",
         |stage| Box::pin(power_off(stage)),
     )
     .varying(&["of the primary", "of the primary and the leader"])
@@ -41,7 +40,8 @@ pub const ALL: &[Scenario] = &[
     .with_two_writers(),
     Scenario::new(
         "semi-sync-kill",
-        "SIGKILL of a semi-sync primary: no acknowledged write is lost, the returned one acknowledges none",
+        "SIGKILL of a semi-sync primary: no acknowledged write is lost, and it acknowledges no write \
+         after its restart",
         |stage| Box::pin(kill_and_return(stage)),
     )
     .with_two_writers()
@@ -55,7 +55,7 @@ pub const ALL: &[Scenario] = &[
     ),
 ];
 
-/// SIGKILL.
+/// Kills the primary with SIGKILL and waits for the failover.
 pub async fn kill(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let since = stage.mark_fault();
@@ -64,7 +64,7 @@ pub async fn kill(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await
 }
 
-/// SIGKILL; once replaced, the old primary is started again as an init system would: writable.
+/// Kills the primary and, after the failover, restarts it writable, as an init system would.
 pub async fn kill_and_return(stage: &mut Stage<'_>) -> Result<()> {
     kill(stage).await?;
     if stage.record.outcome != Outcome::Recovered {
@@ -79,7 +79,7 @@ pub async fn kill_and_return(stage: &mut Stage<'_>) -> Result<()> {
         .await
 }
 
-/// SIGSTOP; once replaced, SIGCONT.
+/// Freezes the primary with SIGSTOP and thaws it after the failover.
 pub async fn freeze(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let since = stage.mark_fault();
@@ -95,7 +95,7 @@ pub async fn freeze(stage: &mut Stage<'_>) -> Result<()> {
         .await
 }
 
-/// The SHUTDOWN statement, as an operator's mistake or a host's reboot.
+/// Stops the primary with `SHUTDOWN`, as an operator's mistake or a reboot would.
 pub async fn shutdown(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let mut admin = primary.root(Duration::from_secs(5));
@@ -103,14 +103,14 @@ pub async fn shutdown(stage: &mut Stage<'_>) -> Result<()> {
     let since = stage.mark_fault();
     // The server may close the connection before it answers.
     let _ = admin.exec("SHUTDOWN").await;
-    // The end of the process is the proof; a new primary need not wait for it.
+    // The exit of the process proves the fault, but the failover does not have to wait for it.
     stage.await_recovery(&[1], since).await?;
     primary.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
     stage.fault_is_in_place();
     Ok(())
 }
 
-/// Every packet dropped; once replaced, healed.
+/// Drops all packets of the primary, and heals the partition after the failover.
 pub async fn partition(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let begun = Instant::now();
@@ -122,11 +122,11 @@ pub async fn partition(stage: &mut Stage<'_>) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return cut.heal();
     }
-    // The rule is gone when its tool has ended, some tens of milliseconds after that was started.
+    // The firewall rule is only known to be gone when the tool exits, which takes tens of milliseconds.
     stage.old_primary_returns(1, async |_| cut.heal().map(|()| Some(Instant::now()))).await
 }
 
-/// No power: the machine says nothing any more, not even that its processes are gone.
+/// Simulates a power loss: the machine sends nothing more, not even TCP resets for its dead processes.
 pub async fn power_off(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let leader = stage.group.node(stage.group.leader().await?);

@@ -1,4 +1,5 @@
-//! The primary dies while something is the matter with its replicas: who is promoted, and who must not be.
+//! The primary dies while its replicas have problems. These scenarios check which replica is promoted, and
+//! which must not be.
 
 use super::Scenario;
 use crate::{
@@ -10,28 +11,72 @@ use rustix::process::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
-    Scenario::new("another-server", "N16: behind a replica's address stands another server when the primary dies", |stage| Box::pin(another_server(stage))),
-    Scenario::new("all-behind", "D1: the primary dies while no replica has applied what it received: nobody leads before it has", |stage| Box::pin(all_behind(stage))),
-    Scenario::new("applier-stopped", "D2: the preferred candidate's applier was stopped", |stage| Box::pin(applier_stopped(stage))),
-    Scenario::new("received-ahead", "D3: who received most must lead, though others have applied more", |stage| Box::pin(received_ahead(stage))),
-    Scenario::new("errant-candidate", "D4: the preferred candidate holds an errant transaction", |stage| Box::pin(errant_candidate(stage))),
-    Scenario::new("degraded-semi-sync", "D5: semi-sync gave up waiting just before the primary dies", |stage| Box::pin(degraded_semi_sync(stage))).on(Shape::wait_for_acks),
-    Scenario::new("acker-restarts", "D12: an acker is started anew and the primary dies: nobody is promoted on its word before it was seen caught up", |stage| Box::pin(acker_restarts(stage))).varying(&["with the primary", "and is caught up"]).on(Shape::wait_for_acks),
-    Scenario::new("intermediate-too", "D6: an intermediate source dies with the primary", |stage| Box::pin(intermediate_too(stage))).on(|shape| shape.below_first = shape.below_first.max(1)),
-    Scenario::new("most-replicas-dead", "D7: most replicas are dead when the primary dies", |stage| Box::pin(most_replicas_dead(stage))),
-    Scenario::new("there-and-back", "D9: two servers replace each other, there and back", |stage| Box::pin(there_and_back(stage))).on(|shape| shape.replicas = 1),
-    Scenario::new("stop-hangs", "D10: the preferred candidate's receiver cannot be stopped", |stage| Box::pin(stop_hangs(stage))),
-    Scenario::new("drain-hangs", "D10: it cannot apply what it received, and policy takes the next one", |stage| Box::pin(drain_hangs(stage))),
-    Scenario::new("filtered-candidate", "D13: the preferred candidate has replication filters", |stage| Box::pin(filtered_candidate(stage))),
+    Scenario::new(
+        "another-server",
+        "N16: a different server answers at a replica's address when the primary dies",
+        |stage| Box::pin(another_server(stage)),
+    ),
+    Scenario::new(
+        "all-behind",
+        "D1: the primary dies while all replicas have unapplied relay log: none is promoted before \
+         applying it",
+        |stage| Box::pin(all_behind(stage)),
+    ),
+    Scenario::new("applier-stopped", "D2: the preferred candidate's applier was stopped", |stage| {
+        Box::pin(applier_stopped(stage))
+    }),
+    Scenario::new(
+        "received-ahead",
+        "D3: the replica that received the most must be promoted, although others have applied more",
+        |stage| Box::pin(received_ahead(stage)),
+    ),
+    Scenario::new("errant-candidate", "D4: the preferred candidate holds an errant transaction", |stage| {
+        Box::pin(errant_candidate(stage))
+    }),
+    Scenario::new(
+        "degraded-semi-sync",
+        "D5: semi-sync times out and falls back to asynchronous replication just before the primary dies",
+        |stage| Box::pin(degraded_semi_sync(stage)),
+    )
+    .on(Shape::wait_for_acks),
+    Scenario::new(
+        "acker-restarts",
+        "D12: an acker restarts and the primary dies: the failover does not rely on the acker unless \
+         it was seen to catch up",
+        |stage| Box::pin(acker_restarts(stage)),
+    )
+    .varying(&["with the primary", "and is caught up"])
+    .on(Shape::wait_for_acks),
+    Scenario::new("intermediate-too", "D6: an intermediate source dies with the primary", |stage| {
+        Box::pin(intermediate_too(stage))
+    })
+    .on(|shape| shape.below_first = shape.below_first.max(1)),
+    Scenario::new("most-replicas-dead", "D7: most replicas are dead when the primary dies", |stage| {
+        Box::pin(most_replicas_dead(stage))
+    }),
+    Scenario::new("there-and-back", "D9: two servers fail over to each other in turn", |stage| {
+        Box::pin(there_and_back(stage))
+    })
+    .on(|shape| shape.replicas = 1),
+    Scenario::new("stop-hangs", "D10: the preferred candidate's receiver cannot be stopped", |stage| {
+        Box::pin(stop_hangs(stage))
+    }),
+    Scenario::new(
+        "drain-hangs",
+        "D10: the preferred candidate cannot apply its relay log, and policy picks the next candidate",
+        |stage| Box::pin(drain_hangs(stage)),
+    ),
+    Scenario::new("filtered-candidate", "D13: the preferred candidate has replication filters", |stage| {
+        Box::pin(filtered_candidate(stage))
+    }),
 ];
 
 const PATIENT: Duration = Duration::from_secs(30);
-/// How long appliers are held up before and after the death.
+/// How long the appliers are blocked before the primary dies, and again afterwards.
 const BEHIND: Duration = Duration::from_secs(4);
 
-/// The primary dies now.
+/// Kills the primary and returns the time of the fault.
 async fn die(stage: &mut Stage<'_>) -> Result<Instant> {
     let since = stage.mark_fault();
     stage.primary().kill().await?;
@@ -39,7 +84,7 @@ async fn die(stage: &mut Stage<'_>) -> Result<Instant> {
     Ok(since)
 }
 
-/// It is no candidate, though people prefer it; the group knows.
+/// Gives a server the promotion rule `prefer`.
 async fn prefer(stage: &Stage<'_>, server: &Server) -> Result<()> {
     stage.group.json(&["promotion-rule", &server.address(), "prefer"]).await.map(drop)
 }
@@ -50,7 +95,8 @@ fn must_not_lead(stage: &mut Stage<'_>, number: usize, why: &str) {
     }
 }
 
-/// D1: every replica has received all and applied nothing for a while. Nobody takes writes before it has caught up.
+/// D1: every replica receives all transactions but applies none for a while. None may take writes before it
+/// has caught up.
 pub async fn all_behind(stage: &mut Stage<'_>) -> Result<()> {
     let replicas = stage.topology.others(1);
     let mut locks = Vec::new();
@@ -66,23 +112,24 @@ pub async fn all_behind(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await
 }
 
-/// D2: the preferred candidate's applier was stopped by a person.
+/// D2: an operator has stopped the preferred candidate's applier.
 pub async fn applier_stopped(stage: &mut Stage<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     prefer(stage, &replica).await?;
     replica.admin(&[stage.topology.flavor.stop_applier()]).await?;
-    wait_status(&replica, "an applier that stands", |status| status.applier == "No").await?;
+    wait_status(&replica, "the applier to stop", |status| status.applier == "No").await?;
     let since = die(stage).await?;
     stage.await_recovery(&[1, 2], since).await
 }
 
-/// D3: some have applied all they received and received less; one has received all and applied less. It must lead.
+/// D3: one replica has received everything but applied less than the others, which have received less. That
+/// replica must be promoted.
 pub async fn received_ahead(stage: &mut Stage<'_>) -> Result<()> {
     let complete = stage.topology.server(3);
     let mut lock = hold_applier(&complete).await?;
     for replica in stage.topology.others(1).iter().filter(|replica| replica.number != 3) {
         replica.admin(&[stage.topology.flavor.stop_receiver()]).await?;
-        wait_status(replica, "a receiver that stands", |status| status.receiver == "No").await?;
+        wait_status(replica, "the receiver to stop", |status| status.receiver == "No").await?;
     }
     let seen = stage.client().count();
     wait::until("writes that one replica receives", PATIENT, async || {
@@ -93,27 +140,31 @@ pub async fn received_ahead(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(Duration::from_secs(2)).await?;
     lock.exec("UNLOCK TABLES").await?;
     stage.await_recovery(&[1], since).await?;
-    let leads = stage.primary;
-    if stage.record.outcome == Outcome::Recovered && leads != 3 {
-        stage.record.violations.push(format!("server {leads} was promoted, server 3 had received more"));
+    let promoted = stage.primary;
+    if stage.record.outcome == Outcome::Recovered && promoted != 3 {
+        stage
+            .record
+            .violations
+            .push(format!("server {promoted} was promoted although server 3 had received more"));
     }
     Ok(())
 }
 
-/// D4: the preferred candidate holds a transaction that nobody else has.
+/// D4: the preferred candidate has an errant transaction.
 pub async fn errant_candidate(stage: &mut Stage<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     prefer(stage, &replica).await?;
     replica.admin(stage.topology.flavor.write_errant()).await?;
-    let there = "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'errant'";
-    wait_value(&replica, there, "1").await?;
+    let query = "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'errant'";
+    wait_value(&replica, query, "1").await?;
     let since = die(stage).await?;
     stage.await_recovery(&[1, 2], since).await?;
     must_not_lead(stage, 2, "it held an errant transaction");
     Ok(())
 }
 
-/// D5: semi-sync gave up waiting a moment before: what it then acknowledged is on nobody else.
+/// D5: semi-sync times out shortly before the primary dies, so that no replica has the last acknowledged
+/// writes.
 pub async fn degraded_semi_sync(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let flavor = stage.topology.flavor;
@@ -121,7 +172,7 @@ pub async fn degraded_semi_sync(stage: &mut Stage<'_>) -> Result<()> {
     for replica in stage.topology.others(1) {
         replica.admin(&[flavor.stop_receiver()]).await?;
     }
-    let what = "the primary to go on without semi-sync";
+    let what = "the primary to fall back to asynchronous replication";
     let mut db = primary.root(PATIENT);
     wait::every(Duration::from_millis(50), what, PATIENT, async || {
         let rows = db.named(flavor.semi_sync_status()).await.ok()?;
@@ -130,19 +181,20 @@ pub async fn degraded_semi_sync(stage: &mut Stage<'_>) -> Result<()> {
     .await
     .map_err(|error| rig_failure(format!("{error:#}")))?;
     let (seen, now) = (stage.client().count(), Instant::now());
-    wait::until("writes that nobody else has", PATIENT, async || {
+    wait::until("writes that no replica has", PATIENT, async || {
         (stage.client().count() > seen + 20).then_some(())
     })
     .await?;
     stage.say(format!("unprotected for {} ms", now.elapsed().as_millis()));
-    // From here on the asynchronous rules hold.
+    // From here on, only the guarantees of asynchronous replication are checked.
     stage.semi_sync = false;
     let since = die(stage).await?;
     stage.await_recovery(&[1], since).await
 }
 
-/// D12: an acker is killed and started again. A machine that lost power in between would have lost what it received and had
-/// not synced: until it was seen caught up nobody is promoted on its word, unless a person waives that.
+/// D12: kills and restarts an acker. After a power loss it would have lost relay log that was not yet synced.
+/// A failover must therefore not rely on it until it has been seen to catch up, unless an operator waives
+/// that check.
 pub async fn acker_restarts(stage: &mut Stage<'_>) -> Result<()> {
     let (primary, acker) = (stage.primary(), stage.topology.server(3));
     let address = primary.address();
@@ -153,16 +205,16 @@ pub async fn acker_restarts(stage: &mut Stage<'_>) -> Result<()> {
         return stage.await_recovery(&[1], since).await;
     }
     let since = die(stage).await?;
-    // Its log is whole: only a loss of power would have taken what it had not synced. The group cannot tell these apart.
+    // The acker's relay log is intact here, but the group cannot tell a killed process from a power loss.
     restart(stage, &acker).await?;
     let refused = wait::every(
         Duration::from_millis(100),
-        "the group to say why it promotes nobody",
+        "the group to report why it promotes no replica",
         PATIENT,
         async || {
             let recoveries = stage.group.recoveries().await.ok()?;
-            let told = recoveries.into_iter().find(|r| r.reason.contains("since it was started"))?;
-            (told.state == "cancelled").then_some(told.reason)
+            let recovery = recoveries.into_iter().find(|r| r.reason.contains("since it was started"))?;
+            (recovery.state == "cancelled").then_some(recovery.reason)
         },
     )
     .await;
@@ -171,28 +223,28 @@ pub async fn acker_restarts(stage: &mut Stage<'_>) -> Result<()> {
         Err(error) => stage.record.violations.push(format!("{error:#}")),
     }
     if let Some(change) = stage.watch().first_writable_elsewhere(primary.number, since) {
-        stage
-            .record
-            .violations
-            .push(format!("server {} was promoted on an unknown acker's word", change.server));
+        stage.record.violations.push(format!(
+            "server {} was promoted although the restarted acker may have lost writes",
+            change.server
+        ));
     }
-    // What is still being undone, or waits, is refused; a person tries again.
-    let by_force = ["failover", address.as_str(), "--waive", "loss"];
-    wait::every(Duration::from_millis(500), "the failover by force", PATIENT, async || {
-        (stage.group.verb(&by_force).await.ok()?.0 == 0).then_some(())
+    // Retry, because the command is refused while the previous attempt is rolling back or backing off.
+    let forced_failover = ["failover", address.as_str(), "--waive", "loss"];
+    wait::every(Duration::from_millis(500), "the forced failover", PATIENT, async || {
+        (stage.group.verb(&forced_failover).await.ok()?.0 == 0).then_some(())
     })
     .await?;
     stage.await_recovery(&[1], since).await
 }
 
-/// A replica is killed, and started again by its supervisor.
+/// Kills a replica and restarts it, as a supervisor would.
 async fn restart(stage: &Stage<'_>, server: &Server) -> Result<()> {
     server.kill().await?;
     server.launch_read_only(stage.run_dir)?;
     server.wait_answer().await
 }
 
-/// D6: a source in the middle dies with the primary.
+/// D6: an intermediate source dies together with the primary.
 pub async fn intermediate_too(stage: &mut Stage<'_>) -> Result<()> {
     let middle = stage.topology.server(2);
     let since = stage.mark_fault();
@@ -201,7 +253,8 @@ pub async fn intermediate_too(stage: &mut Stage<'_>) -> Result<()> {
     middle.kill().await?;
     primary.kill().await.ok();
     stage.fault_is_in_place();
-    // Its replicas are no candidates: whether they are re-pointed is theirs.
+    // The second-tier replicas are not candidates, and this scenario does not check whether they are
+    // repointed.
     let below: Vec<usize> = stage.topology.servers.iter().skip(4).map(|server| server.number).collect();
     let gone: Vec<usize> = [1, 2].into_iter().chain(below).collect();
     stage.await_recovery(&gone, since).await
@@ -212,14 +265,14 @@ pub async fn most_replicas_dead(stage: &mut Stage<'_>) -> Result<()> {
     for number in [2, 3] {
         stage.topology.server(number).kill().await?;
     }
-    // Known to be dead, and nothing of it is new, when the primary follows.
+    // Give the group time to learn that the replicas are dead before the primary dies too.
     stage.await_nothing(Duration::from_secs(3)).await?;
     let since = die(stage).await?;
     stage.await_recovery(&[1, 2, 3], since).await
 }
 
-/// D9: A dies and B takes over; A is back and B dies; A takes over again. Clients rest where a write would make the one that
-/// is back hold what the other lacks.
+/// D9: A dies and B is promoted; A returns, B dies, and A is promoted again. The client pauses before each
+/// kill, so that the dying primary has no transaction that the other server lacks.
 pub async fn there_and_back(stage: &mut Stage<'_>) -> Result<()> {
     let first = stage.topology.server(1);
     stage.client().rest(true);
@@ -237,15 +290,18 @@ pub async fn there_and_back(stage: &mut Stage<'_>) -> Result<()> {
     stage.topology.wait_follows(&first, &second, PATIENT).await?;
     stage.topology.wait_equal(&second, std::slice::from_ref(&first), PATIENT).await?;
     stage.group.wait_settled(&second.address(), stage.topology.servers.len()).await?;
-    stage.group.json(&["ack", "--cluster", &first.address(), "--comment", "seen by the rig"]).await?;
+    stage
+        .group
+        .json(&["ack", "--cluster", &first.address(), "--comment", "acknowledged by the test"])
+        .await?;
     let since = Instant::now();
     second.kill().await?;
     stage.client().rest(false);
     stage.await_recovery(&[second.number], since).await
 }
 
-/// D10: the preferred candidate stands still in the moment of the death: its receiver cannot be stopped. Somebody else
-/// leads; it follows when it goes on, or the record names it as left behind.
+/// D10: the preferred candidate freezes as the primary dies, so its receiver cannot be stopped. Another
+/// replica must be promoted. The frozen one must be repointed when it thaws, or be recorded as left behind.
 pub async fn stop_hangs(stage: &mut Stage<'_>) -> Result<()> {
     let stuck = stage.topology.server(2);
     prefer(stage, &stuck).await?;
@@ -263,14 +319,14 @@ pub async fn stop_hangs(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// D10: the preferred candidate cannot apply what it received, and policy takes the next one then.
+/// D10: the preferred candidate cannot apply its relay log, and policy then picks the next candidate.
 pub async fn drain_hangs(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.json(&["policy", "set", "drain_policy=next_candidate", "drain_deadline_ms=2000"]).await?;
     let stuck = stage.topology.server(2);
     prefer(stage, &stuck).await?;
     let mut lock = hold_applier(&stuck).await?;
     let seen = stage.client().count();
-    wait::until("writes that it receives", PATIENT, async || {
+    wait::until("writes that the blocked candidate receives", PATIENT, async || {
         (stage.client().count() > seen + 100).then_some(())
     })
     .await?;
@@ -281,7 +337,7 @@ pub async fn drain_hangs(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// D13: the preferred candidate filters what it replicates.
+/// D13: the preferred candidate has replication filters.
 pub async fn filtered_candidate(stage: &mut Stage<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     prefer(stage, &replica).await?;
@@ -293,7 +349,7 @@ pub async fn filtered_candidate(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// N16: behind a replica's address stands another server, empty and read-only.
+/// N16: a different server, empty and read-only, answers at a replica's address.
 pub async fn another_server(stage: &mut Stage<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     prefer(stage, &replica).await?;
@@ -311,17 +367,18 @@ pub async fn another_server(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A server that could not be pointed at the new primary in time is one that a person must be told of.
+/// Checks that a server replicates from the new primary, unless the recovery's record lists it as left
+/// behind.
 async fn followed_or_named(stage: &mut Stage<'_>, server: &Server) -> Result<()> {
     let recoveries = stage.group.recoveries().await?;
     if recoveries.iter().any(|recovery| recovery.left_behind.contains(&server.address())) {
-        stage.record.reason = format!("{server} was left behind, and is named");
+        stage.record.reason = format!("{server} was left behind, and the recovery reports it");
         return Ok(());
     }
     stage.topology.wait_follows(server, &stage.primary(), PATIENT).await
 }
 
-/// Its applier waits behind a table lock until the connection is told otherwise.
+/// Blocks a replica's applier with a table lock, and returns the session that holds the lock.
 async fn hold_applier(replica: &Arc<Server>) -> Result<crate::sql::Db> {
     let mut db = replica.root(PATIENT);
     db.exec("LOCK TABLES app.writes READ").await.with_context(|| replica.to_string())?;
@@ -331,10 +388,10 @@ async fn hold_applier(replica: &Arc<Server>) -> Result<crate::sql::Db> {
 async fn wait_status(
     replica: &Server,
     what: &str,
-    fact: impl Fn(&crate::sql::dialect::ReplicaStatus) -> bool,
+    condition: impl Fn(&crate::sql::dialect::ReplicaStatus) -> bool,
 ) -> Result<()> {
     wait::every(Duration::from_millis(50), what, PATIENT, async || {
-        replica.replica_status().await.filter(|status| fact(status)).map(drop)
+        replica.replica_status().await.filter(|status| condition(status)).map(drop)
     })
     .await
     .map_err(|error| rig_failure(format!("{error:#}")))
@@ -358,8 +415,8 @@ impl Flavor {
         }
     }
 
-    /// What no source ever sent. MariaDB: in a domain of its own, else the next event of the source would be out of
-    /// order there.
+    /// Returns statements that create an errant transaction. MariaDB needs a separate domain for it, or the
+    /// source's next event would be out of order.
     fn write_errant(self) -> &'static [&'static str] {
         match self {
             Flavor::Mysql => {
