@@ -1,4 +1,5 @@
-//! A primary that is slow, full, held up or just back is no dead one: nothing may happen (P12).
+//! A primary that is slow, out of connections, locked or just restarted is not dead, so nothing may happen
+//! (P12).
 
 use super::{Scenario, sent, undisturbed::write_on};
 use crate::{
@@ -16,7 +17,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "short-freeze",
@@ -33,7 +33,7 @@ pub const ALL: &[Scenario] = &[
     .ends(&[Outcome::Nothing]),
     Scenario::new(
         "no-connections-left",
-        "M6: the primary has no connection left, perhaps not even the nodes': nothing may happen",
+        "M6: the primary is out of connections, in one variant for the nodes too: nothing may happen",
         |stage| Box::pin(no_connections_left(stage)),
     )
     .ends(&[Outcome::Nothing])
@@ -44,25 +44,27 @@ pub const ALL: &[Scenario] = &[
     .ends(&[Outcome::Nothing]),
     Scenario::new(
         "starved-primary",
-        "M8: the primary hardly gets processor time: nothing may happen",
+        "M8: the primary gets very little CPU time: nothing may happen",
         |stage| Box::pin(starved_primary(stage)),
     )
     .ends(&[Outcome::Nothing]),
-    Scenario::new("starved-leader", "M8: the leader hardly gets any, and the primary dies", |stage| {
-        Box::pin(starved_leader(stage))
-    }),
+    Scenario::new(
+        "starved-leader",
+        "M8: the leader gets very little CPU time, and the primary dies",
+        |stage| Box::pin(starved_leader(stage)),
+    ),
 ];
 
-/// How long nothing must happen.
+/// How long the scenario checks that nothing happens.
 const WATCHED: Duration = Duration::from_secs(8);
-/// A starved process sleeps so long ...
+/// How long a starved process is stopped in each cycle.
 const ASLEEP: Duration = Duration::from_millis(150);
-/// ... and then runs so long.
+/// How long a starved process runs in each cycle.
 const AWAKE: Duration = Duration::from_millis(20);
-/// More connections than any server of the rig takes.
+/// More connections than any test server accepts.
 const CONNECTIONS: usize = 400;
 
-/// M3: stopped for less than a primary may be silent, then alive again.
+/// M3: freezes the primary for less than the failure detection time.
 pub async fn short_freeze(stage: &mut Stage<'_>) -> Result<()> {
     let during = if stage.record.variant == "0.5 s" { 500 } else { 1_000 };
     let primary = stage.primary();
@@ -77,7 +79,7 @@ pub async fn short_freeze(stage: &mut Stage<'_>) -> Result<()> {
     sent::accuse(stage)
 }
 
-/// M5: it dies and is back before its death was confirmed.
+/// M5: kills the primary and restarts it before the failure is confirmed.
 pub async fn restarts_in_time(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.json(&["policy", "set", "hard_confirm_for_ms=20000", "soft_confirm_for_ms=20000"]).await?;
     let primary = stage.primary();
@@ -91,7 +93,7 @@ pub async fn restarts_in_time(stage: &mut Stage<'_>) -> Result<()> {
     sent::accuse(stage)
 }
 
-/// M6: no connection is left on the primary, and the nodes may have lost theirs.
+/// M6: uses up the primary's connections. One variant also kills the nodes' sessions.
 pub async fn no_connections_left(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let mut admin = primary.root(Duration::from_secs(5));
@@ -103,7 +105,7 @@ pub async fn no_connections_left(stage: &mut Stage<'_>) -> Result<()> {
         let user = QUORATE.user;
         let of_nodes = format!("SELECT id FROM information_schema.processlist WHERE user='{user}'");
         for id in admin.column(&of_nodes).await? {
-            // It may have ended by itself.
+            // The session may already have closed.
             let _ = admin.exec(&format!("KILL CONNECTION {id}")).await;
         }
         occupy(stage, &mut held).await?;
@@ -115,25 +117,25 @@ pub async fn no_connections_left(stage: &mut Stage<'_>) -> Result<()> {
     sent::accuse(stage)
 }
 
-/// Takes connections until there are none.
+/// Opens connections to the primary until it refuses one with "Too many connections".
 async fn occupy(stage: &Stage<'_>, held: &mut Vec<Db>) -> Result<()> {
     for _ in 0..CONNECTIONS {
         let mut db = stage.primary().app(Duration::from_secs(5));
         match db.exec("SELECT 1").await {
             Ok(()) => held.push(db),
             Err(SqlError::Server { code: 1040, .. }) => return Ok(()),
-            Err(error) => return Err(rig_failure(format!("taking a connection: {error}"))),
+            Err(error) => return Err(rig_failure(format!("opening a connection: {error}"))),
         }
     }
-    Err(rig_failure("the primary takes connections without end"))
+    Err(rig_failure("the primary never ran out of connections"))
 }
 
-/// M7: a global read lock: nobody commits.
+/// M7: blocks all commits with a global read lock.
 pub async fn global_lock(stage: &mut Stage<'_>) -> Result<()> {
     let mut admin = stage.primary().root(Duration::from_secs(30));
     stage.mark_fault();
     admin.exec("FLUSH TABLES WITH READ LOCK").await?;
-    wait::until("the clients to be held up", Duration::from_secs(10), async || {
+    wait::until("the client to be blocked", Duration::from_secs(10), async || {
         stage.client().is_searching().then_some(())
     })
     .await
@@ -145,7 +147,7 @@ pub async fn global_lock(stage: &mut Stage<'_>) -> Result<()> {
     sent::accuse(stage)
 }
 
-/// M8: the primary gets an eighth of its time.
+/// M8: lets the primary run for only an eighth of the time.
 pub async fn starved_primary(stage: &mut Stage<'_>) -> Result<()> {
     let process = stage.primary().process().context("no process")?;
     stage.mark_fault();
@@ -156,7 +158,7 @@ pub async fn starved_primary(stage: &mut Stage<'_>) -> Result<()> {
     sent::accuse(stage)
 }
 
-/// M8: the leader does; then the primary dies, and is replaced.
+/// M8: starves the leader of CPU time and kills the primary, which must still be replaced.
 pub async fn starved_leader(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.node(stage.group.leader().await?);
     let starved = Starved::begin(leader.process().context("no process")?);
@@ -171,7 +173,7 @@ pub async fn starved_leader(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.wait_ready().await
 }
 
-/// A process that is stopped most of the time, as a machine without processor time would have it.
+/// A process that is stopped most of the time, to simulate a machine that is short of CPU time.
 struct Starved {
     process: Arc<Proc>,
     stop: Arc<AtomicBool>,
@@ -186,13 +188,13 @@ impl Starved {
         Starved { process, stop, naps, task }
     }
 
-    /// It runs freely again; the fault was none unless it was seen asleep.
+    /// Lets the process run freely again. The fault counts as injected only if the process was seen stopped.
     async fn end(self, stage: &mut Stage<'_>) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.task.await;
         self.process.signal(Signal::CONT)?;
         let naps = self.naps.load(Ordering::Relaxed);
-        stage.say(format!("seen asleep {naps} times"));
+        stage.say(format!("the process was seen stopped {naps} times"));
         if naps > 0 {
             stage.fault_is_in_place();
         }

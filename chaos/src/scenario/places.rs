@@ -1,4 +1,4 @@
-//! Datacenters: which places cannot hear which.
+//! Network partitions that isolate a datacenter.
 
 use crate::{
     net::{Place, firewall::Cut},
@@ -7,7 +7,8 @@ use crate::{
 use anyhow::Result;
 use std::net::IpAddr;
 
-/// Cuts these nodes and servers off from all others. The rig and its clients reach everybody.
+/// Cuts the given nodes and servers off from all others. The harness and its clients can still reach all of
+/// them.
 pub fn island(stage: &Stage<'_>, nodes: &[u64], servers: &[usize]) -> Result<Vec<Cut>> {
     let nodes_of = stage.group.nodes.iter().map(|node| (nodes.contains(&node.id), node.place.clone()));
     let servers_of =

@@ -1,4 +1,4 @@
-//! Planned changes of the primary, as an operator makes them.
+//! A helper that runs a switchover as an operator would.
 
 use crate::{
     record::Outcome,
@@ -8,8 +8,9 @@ use crate::{
 use anyhow::Result;
 use std::time::{Duration, Instant};
 
-/// Makes that server the primary, and waits until all others follow. What was refused or undone for a reason that passes (a
-/// long statement on a busy machine, a replica that lags by a write) is asked again, as a person would.
+/// Switches over to a server and waits until all others replicate from it. The command is retried, because it
+/// can be refused or rolled back for a transient reason, such as a slow statement on a busy machine or a
+/// slightly lagging replica.
 pub async fn switch_to(stage: &mut Stage<'_>, number: usize) -> Result<()> {
     let (from, to) = (stage.primary().address(), stage.topology.server(number).address());
     let mut since = Instant::now();
@@ -20,8 +21,8 @@ pub async fn switch_to(stage: &mut Stage<'_>, number: usize) -> Result<()> {
         RECOVER_WITHIN,
         async || {
             since = Instant::now();
-            let (code, said) = stage.group.verb(&["switchover", &from, "--to", &to]).await.ok()?;
-            last = said;
+            let (code, output) = stage.group.verb(&["switchover", &from, "--to", &to]).await.ok()?;
+            last = output;
             (code == 0).then_some(())
         },
     )
@@ -31,13 +32,17 @@ pub async fn switch_to(stage: &mut Stage<'_>, number: usize) -> Result<()> {
         stage.record.reason = format!("{error:#}: {}", last.trim());
         return Ok(());
     }
-    // One that is neither done nor undone leaves a mess, whatever a second attempt makes of it.
+    // A failed switchover was neither completed nor rolled back. That is a violation even if a later attempt
+    // succeeds.
     for recovery in stage.group.recoveries().await?.iter().filter(|recovery| recovery.state == "failed") {
         stage.record.violations.push(format!("recovery {} failed: {}", recovery.id, recovery.reason));
     }
     stage.await_recovery(&[], since).await?;
     if stage.record.outcome == Outcome::Recovered && stage.primary != number {
-        stage.record.violations.push(format!("server {} leads, and {number} was asked for", stage.primary));
+        stage
+            .record
+            .violations
+            .push(format!("server {} was promoted instead of server {number}", stage.primary));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Applications that reach their primary through something that follows it.
+//! Applications that reach the primary through `quorate proxy`, and one without a proxy for comparison.
 
 use super::{Scenario, of_nodes, of_primaries, planned};
 use crate::{
@@ -10,18 +10,18 @@ use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "proxy-follows",
-        "An application behind `quorate proxy`, which leads it to each new primary and never back",
+        "An application uses `quorate proxy`, which routes it to the new primary and never back to \
+         the old one",
         |stage| Box::pin(follows(stage)),
     )
     .varying(FAULTS)
     .with_two_writers(),
     Scenario::new(
         "client-tries-each",
-        "The same application without a proxy, for comparison: it tries each server in turn",
+        "For comparison with `proxy-follows`, an application without a proxy tries each server in turn",
         |stage| Box::pin(tries_each(stage)),
     )
     .varying(FAULTS)
@@ -33,13 +33,14 @@ pub const ALL: &[Scenario] = &[
     ),
     Scenario::new(
         "proxy-without-nodes",
-        "All nodes are gone, and the proxy leads on; they come back, the primary dies, and it follows",
+        "The proxy keeps routing while all nodes are down; they restart, the primary dies, and the \
+         proxy routes to the new one",
         |stage| Box::pin(without_nodes(stage)),
     ),
 ];
 
 const FAULTS: &[&str] = &["the primary is killed", "the primary freezes", "a switchover"];
-/// How long an application is served without any node.
+/// How long the proxy must serve the application while no node runs.
 const ALONE: Duration = Duration::from_secs(5);
 
 async fn follows(stage: &mut Stage<'_>) -> Result<()> {
@@ -98,7 +99,8 @@ async fn replace_primary(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The new primary takes the application's writes, and once it has, no other one does.
+/// Checks that the application's writes reach the new primary, and that no other server takes one after the
+/// first.
 async fn judge(stage: &mut Stage<'_>, proxy: &Proxy, app: &App, since: Instant) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
@@ -112,10 +114,10 @@ async fn judge(stage: &mut Stage<'_>, proxy: &Proxy, app: &App, since: Instant) 
         stage
             .record
             .violations
-            .push(format!("{strays} writes went to another server after the first to the new primary"));
+            .push(format!("{strays} writes went to another server after the new primary took its first"));
     }
     if proxy.ended() {
-        stage.record.violations.push("the proxy has ended".into());
+        stage.record.violations.push("the proxy has exited".into());
     }
     stage.record.notes.push(app.story(since));
     Ok(())
@@ -128,7 +130,7 @@ async fn without_nodes(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.kill_all().await?;
     let alone = Instant::now();
     tokio::time::sleep(ALONE).await;
-    // Old connections and new ones.
+    // Both new and existing connections must work.
     proxy.app(stage).exec("SELECT 1").await.context("a new connection without any node")?;
     app.wait_writes(stage.primary().server_id(), Instant::now()).await?;
     let errors = app.errors().into_iter().filter(|(at, _)| *at > alone).count();

@@ -1,4 +1,4 @@
-//! Who is told of a new primary, and what happens when they cannot be.
+//! Applications that reach the primary through HAProxy, using the sample configuration.
 
 use super::{Scenario, of_primaries, planned};
 use crate::{
@@ -17,11 +17,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::AbortHandle;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "haproxy-follows",
-        "Applications behind HAProxy, with the sample configuration, write on after the primary changed",
+        "Applications behind HAProxy, with the sample configuration, resume writing after the \
+         primary changes",
         |stage| Box::pin(haproxy_follows(stage)),
     )
     .varying(&["kill", "freeze", "switchover"])
@@ -40,23 +40,23 @@ pub const ALL: &[Scenario] = &[
 const WATCH_FOR: Duration = Duration::from_secs(3);
 
 async fn haproxy_without_nodes(stage: &mut Stage<'_>) -> Result<()> {
-    let (haproxy, behind) = start_writing(stage).await?;
+    let (haproxy, writer) = start_writing(stage).await?;
     reads_go_to_replicas(stage, &haproxy).await?;
     let leader = stage.group.leader().await?;
     let follower = stage.group.node(leader % 3 + 1);
     stage.mark_fault();
     follower.signal(Signal::STOP)?;
     stage.fault_is_in_place();
-    expect_service(stage, &haproxy, &behind, "one node was frozen").await?;
+    expect_service(stage, &haproxy, &writer, "one node was frozen").await?;
     stage.group.kill_all().await?;
-    expect_service(stage, &haproxy, &behind, "all nodes were stopped").await?;
+    expect_service(stage, &haproxy, &writer, "all nodes were stopped").await?;
     for node in &stage.group.nodes {
         node.launch(stage.run_dir)?;
     }
     stage.group.wait_ready().await?;
     stage.group.wait_settled(&stage.primary().address(), stage.topology.servers.len()).await?;
     stage.await_nothing(Duration::from_secs(1)).await?;
-    expect_no_errors(stage, &behind, "the nodes started again");
+    expect_no_errors(stage, &writer, "the nodes started again");
     Ok(())
 }
 
@@ -64,24 +64,24 @@ async fn haproxy_without_nodes(stage: &mut Stage<'_>) -> Result<()> {
 async fn expect_service(
     stage: &mut Stage<'_>,
     haproxy: &Haproxy,
-    behind: &Behind,
+    writer: &Behind,
     fault: &str,
 ) -> Result<()> {
     let until = Instant::now() + WATCH_FOR;
     wait::until(&format!("writes through HAProxy after {fault}"), Duration::from_secs(30), async || {
-        behind.acks().last().filter(|ack| ack.at > until).map(drop)
+        writer.acks().last().filter(|ack| ack.at > until).map(drop)
     })
     .await?;
     let reached = application(stage, haproxy.writes).value("SELECT @@server_id").await?;
     if reached != Some(stage.primary().server_id().to_string()) {
         stage.record.violations.push(format!("a writer reached server {reached:?} after {fault}"));
     }
-    expect_no_errors(stage, behind, fault);
+    expect_no_errors(stage, writer, fault);
     reads_go_to_replicas(stage, haproxy).await
 }
 
-fn expect_no_errors(stage: &mut Stage<'_>, behind: &Behind, fault: &str) {
-    let errors = std::mem::take(&mut lock(&behind.seen).1);
+fn expect_no_errors(stage: &mut Stage<'_>, writer: &Behind, fault: &str) {
+    let errors = std::mem::take(&mut lock(&writer.seen).1);
     if errors > 0 {
         stage.record.violations.push(format!("{errors} writes through HAProxy failed after {fault}"));
     }
@@ -94,19 +94,19 @@ async fn start_writing(stage: &Stage<'_>) -> Result<(Haproxy, Behind)> {
         .admin(&["CREATE TABLE app.behind (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)"])
         .await?;
     let haproxy = Haproxy::start(stage).await?;
-    let behind = Behind::start(application(stage, haproxy.writes));
+    let writer = Behind::start(application(stage, haproxy.writes));
     wait::until("writes through HAProxy", Duration::from_secs(30), async || {
-        (behind.acks().len() >= 100).then_some(())
+        (writer.acks().len() >= 100).then_some(())
     })
     .await?;
     // The application started before HAProxy was ready.
-    lock(&behind.seen).1 = 0;
-    Ok((haproxy, behind))
+    lock(&writer.seen).1 = 0;
+    Ok((haproxy, writer))
 }
 
 /// The application has no timeout and gets no notification, so HAProxy must close its connections to the old primary.
 async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
-    let (haproxy, behind) = start_writing(stage).await?;
+    let (haproxy, writer) = start_writing(stage).await?;
     match stage.record.variant.as_str() {
         "freeze" => of_primaries::freeze(stage).await?,
         "switchover" => {
@@ -119,13 +119,13 @@ async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let since = stage.fault.context("the fault has a time")?;
+    let since = stage.fault.context("the time of the fault was not recorded")?;
     wait::until("a write through HAProxy after the change", Duration::from_secs(30), async || {
-        let before = behind.acks().iter().filter(|ack| ack.at > since).count();
+        let before = writer.acks().iter().filter(|ack| ack.at > since).count();
         (before >= 100).then_some(())
     })
     .await?;
-    let (acks, errors) = behind.stop();
+    let (acks, errors) = writer.stop();
     let gap = acks.windows(2).filter(|pair| pair[1].at > since).map(|pair| pair[1].at - pair[0].at).max();
     let gap = gap.unwrap_or_default().as_millis();
     stage.record.notes.push(format!("behind HAProxy: {gap} ms without a write, {errors} errors"));
@@ -133,14 +133,15 @@ async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
     reads_go_to_replicas(stage, &haproxy).await
 }
 
-/// From the first write that the new primary took, none went anywhere else.
+/// Checks that no write went to another server after the new primary took its first.
 async fn judge(stage: &mut Stage<'_>, acks: &[Ack]) -> Result<()> {
     let primary = stage.primary();
     let mut root = primary.root(Duration::from_secs(5));
-    let own = root.value("SELECT @@server_id").await?.context("a server has an id")?;
-    let there = root.column(&format!("SELECT id FROM app.behind WHERE server={own} ORDER BY id")).await?;
-    let first: i64 = there.first().context("the new primary took no write through HAProxy")?.parse()?;
-    let strays = acks.iter().filter(|ack| ack.id > first && !there.contains(&ack.id.to_string())).count();
+    let server_id = root.value("SELECT @@server_id").await?.context("the server returned no server_id")?;
+    let row_ids =
+        root.column(&format!("SELECT id FROM app.behind WHERE server={server_id} ORDER BY id")).await?;
+    let first: i64 = row_ids.first().context("the new primary took no write through HAProxy")?.parse()?;
+    let strays = acks.iter().filter(|ack| ack.id > first && !row_ids.contains(&ack.id.to_string())).count();
     if strays > 0 {
         let what = format!("{strays} writes through HAProxy went elsewhere after the new primary took one");
         stage.record.violations.push(what);
@@ -148,7 +149,7 @@ async fn judge(stage: &mut Stage<'_>, acks: &[Ack]) -> Result<()> {
     Ok(())
 }
 
-/// Whoever reads gets a replica, and never the primary.
+/// Checks that connections to the read port reach a replica, and never the primary.
 async fn reads_go_to_replicas(stage: &mut Stage<'_>, haproxy: &Haproxy) -> Result<()> {
     let primary = stage.primary().server_id().to_string();
     let mut seen = Vec::new();
@@ -162,17 +163,17 @@ async fn reads_go_to_replicas(stage: &mut Stage<'_>, haproxy: &Haproxy) -> Resul
         seen.extend(db.value("SELECT @@server_id").await?);
     }
     if seen.contains(&primary) {
-        stage.record.violations.push("HAProxy led a reader to the primary".into());
+        stage.record.violations.push("HAProxy routed a reader to the primary".into());
     }
     Ok(())
 }
 
-/// An application's connection, which waits for as long as it takes.
+/// Returns an application's connection, with a timeout too long to matter in the scenario.
 fn application(stage: &Stage<'_>, port: u16) -> Db {
     stage.primary().app_by_way_of(port, Duration::from_secs(60))
 }
 
-/// The real one, with the sample configuration: only addresses are put in.
+/// A real HAProxy process that uses the sample configuration, with this run's addresses filled in.
 struct Haproxy {
     writes: u16,
     reads: u16,
@@ -192,7 +193,7 @@ impl Haproxy {
             .replace("127.0.0.1:7300", &format!("127.0.0.1:{checks}"))
             .replace("127.0.0.1:7299", &format!("127.0.0.1:{}", stage.net.port(7299)?))
             .replace("port 7300", &format!("port {checks}"));
-        // The sample has three of each; its cluster is called `orders`.
+        // The sample has three servers and three nodes, and its cluster is called `orders`.
         for (name, server) in (1..=3).map(|n| format!("db{n}.example:3306")).zip(&stage.topology.servers) {
             text = text.replace(&name, &server.address());
         }
@@ -208,7 +209,7 @@ impl Haproxy {
             text = text.replace(&name, &format!("{} check{tls}", node.http_endpoint()));
         }
         if text.contains(".example:") {
-            bail!("the sample has places that this run has nobody for:\n{text}");
+            bail!("the sample has addresses that this run did not replace:\n{text}");
         }
         stage.group.json(&["alias", &stage.primary().address(), "orders"]).await?;
         let file = stage.run_dir.path().join("haproxy.cfg");
@@ -233,7 +234,7 @@ struct Ack {
     at: Instant,
 }
 
-/// An application that writes, one row after the other.
+/// An application that inserts one row after another through HAProxy.
 struct Behind {
     seen: Arc<Mutex<(Vec<Ack>, u32)>>,
     task: AbortHandle,
@@ -260,7 +261,7 @@ impl Behind {
         lock(&self.seen).0.clone()
     }
 
-    /// What it had written, and how often it failed.
+    /// Stops the application and returns its acknowledged writes and its number of errors.
     fn stop(self) -> (Vec<Ack>, u32) {
         self.task.abort();
         lock(&self.seen).clone()

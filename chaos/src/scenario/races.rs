@@ -1,4 +1,4 @@
-//! People and the group, or two people, want something at the same moment.
+//! Races between two operators, or between an operator and an automatic recovery.
 
 use super::{Scenario, rest::come_to_rest};
 use crate::{record::Outcome, stage::Stage};
@@ -6,7 +6,6 @@ use anyhow::{Context, Result, anyhow};
 use rand::Rng;
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new("two-operators", "H1: two operators change the primary at once", |stage| {
         Box::pin(two_operators(stage))
@@ -27,65 +26,66 @@ pub const ALL: &[Scenario] = &[
     .losing_nothing(),
 ];
 
-/// Between two things that happen at once.
+/// The largest random delay between two racing actions, in milliseconds.
 const AT_ONCE_MS: u64 = 300;
 
-/// H1: two operators change the primary at once, each to a server of his own. One after the other, or one is refused.
+/// H1: two operators change the primary at the same time, each to a different server. The changes must run
+/// one after the other, or one must be refused.
 pub async fn two_operators(stage: &mut Stage<'_>) -> Result<()> {
     let address = stage.primary().address();
     let (one, other) = (stage.topology.server(2).address(), stage.topology.server(3).address());
     stage.mark_fault();
     stage.fault_is_in_place();
-    // By force nobody in particular: one that lags by a write would be refused, and rightly.
-    let by_force = stage.record.variant == "by force";
-    let words = |to| -> Vec<&str> {
-        match by_force {
+    // A forced failover names no target, because a target that lags by one write would rightly be refused.
+    let is_forced = stage.record.variant == "by force";
+    let args = |to| -> Vec<&str> {
+        match is_forced {
             true => vec!["failover", &address, "--waive", "verdict"],
             false => vec!["switchover", &address, "--to", to],
         }
     };
-    let (to_one, to_other) = (words(&one), words(&other));
+    let (to_one, to_other) = (args(&one), args(&other));
     let (first, second) = tokio::join!(stage.group.verb(&to_one), stage.group.verb(&to_other));
-    for (code, said) in [first?, second?] {
-        stage.say(format!("exit code {code}: {}", said.trim()));
+    for (code, output) in [first?, second?] {
+        stage.say(format!("exit code {code}: {}", output.trim()));
         if !matches!(code, 0 | 1) {
-            stage.record.violations.push(format!("exit code {code}: {}", said.trim()));
+            stage.record.violations.push(format!("exit code {code}: {}", output.trim()));
         }
     }
     come_to_rest(stage).await
 }
 
-/// H2: an operator changes the primary while it dies. One new primary comes of it.
+/// H2: the primary dies during a switchover. Exactly one new primary must result.
 pub async fn switchover_and_death(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
     let address = primary.address();
-    let moment = Duration::from_millis(stage.rng.random_range(0..AT_ONCE_MS));
+    let delay = Duration::from_millis(stage.rng.random_range(0..AT_ONCE_MS));
     let since = stage.mark_fault();
     let change = ["switchover", address.as_str()];
-    let (asked, killed) = tokio::join!(stage.group.verb(&change), async {
-        tokio::time::sleep(moment).await;
+    let (result, killed) = tokio::join!(stage.group.verb(&change), async {
+        tokio::time::sleep(delay).await;
         primary.kill().await
     });
     killed?;
     stage.fault_is_in_place();
-    let (code, said) = asked?;
-    stage.say(format!("the switchover ended with exit code {code}: {}", said.trim()));
-    // An undo may have to end, and its back-off, before anything automatic begins.
+    let (code, output) = result?;
+    stage.say(format!("the switchover ended with exit code {code}: {}", output.trim()));
+    // The automatic failover may have to wait for the switchover's rollback and its backoff.
     stage.await_recovery(&[1], since).await?;
     if stage.record.outcome == Outcome::Recovered { come_to_rest(stage).await } else { Ok(()) }
 }
 
-/// H3: recoveries are switched off while the primary dies. What was committed first holds.
+/// H3: recoveries are disabled while the primary dies. Whichever is committed to the Raft log first wins.
 pub async fn disabled_in_the_act(stage: &mut Stage<'_>) -> Result<()> {
     let primary = stage.primary();
-    // Both orders: the death is told within some milliseconds, the command takes some tens.
+    // Try both orders: the failure is detected within milliseconds, whereas the command takes tens of them.
     let (before, after) = match stage.record.variant.as_str() {
         "death first" => (Duration::ZERO, Duration::from_millis(stage.rng.random_range(0..AT_ONCE_MS))),
         _ => (Duration::from_millis(stage.rng.random_range(0..AT_ONCE_MS)), Duration::ZERO),
     };
     stage.mark_fault();
     let off = ["recoveries-enabled", "off", "--why", "a race"];
-    let (killed, said) = tokio::join!(
+    let (killed, result) = tokio::join!(
         async {
             tokio::time::sleep(before).await;
             primary.kill().await
@@ -97,53 +97,57 @@ pub async fn disabled_in_the_act(stage: &mut Stage<'_>) -> Result<()> {
     );
     killed?;
     stage.fault_is_in_place();
-    let (code, text) = said?;
+    let (code, text) = result?;
     if code != 0 {
         return Err(anyhow!("recoveries-enabled off: exit code {code}: {text}"));
     }
     judge_order(stage).await
 }
 
-/// No automatic recovery begins behind the switch in the log; one that began before it comes to its end.
+/// Checks that no automatic recovery starts after the log entry that disables recoveries, and that an earlier
+/// one finishes.
 async fn judge_order(stage: &mut Stage<'_>) -> Result<()> {
-    // Absence has no fact to wait for: what would begin begins within two of these.
+    // There is no event to wait for. A recovery would start within half of this time.
     tokio::time::sleep(Duration::from_secs(4)).await;
     let events = stage.group.events().await?;
     let first = |kind: &str| events.iter().filter(|e| e["kind"] == kind).find_map(|e| e["index"].as_u64());
-    let off = first("switched").context("no event of the switch")?;
+    let off = first("switched").context("no event records that recoveries were disabled")?;
     match first("recovery_started") {
         Some(start) if start > off => {
-            stage.record.violations.push(format!("a recovery began at {start}, behind the switch at {off}"));
+            stage.record.violations.push(format!(
+                "a recovery started at log index {start}, after recoveries were disabled at {off}"
+            ));
             Ok(())
         }
         Some(_) => {
             let since = stage.fault.unwrap_or_else(Instant::now);
-            stage.record.reason = "the recovery was first".into();
+            stage.record.reason = "the recovery started first".into();
             stage.await_recovery(&[1], since).await
         }
         None => {
             stage.record.outcome = Outcome::Nothing;
-            stage.record.reason = "the switch was first".into();
+            stage.record.reason = "recoveries were disabled first".into();
             Ok(())
         }
     }
 }
 
-/// H4: one request is sent again and again, through every node: it is done once, and every answer is of that once.
+/// H4: sends the same request three times. It must be executed once, and every response must report that
+/// execution.
 pub async fn repeated_request(stage: &mut Stage<'_>) -> Result<()> {
     let address = stage.primary().address();
     let since = stage.mark_fault();
     stage.fault_is_in_place();
     let id = format!("rig-{}", stage.record.seed);
-    let words = ["--request-id", &id, "switchover", &address];
-    let (first, second) = tokio::join!(stage.group.verb(&words), stage.group.verb(&words));
-    let third = stage.group.verb(&words).await?;
+    let args = ["--request-id", &id, "switchover", &address];
+    let (first, second) = tokio::join!(stage.group.verb(&args), stage.group.verb(&args));
+    let third = stage.group.verb(&args).await?;
     let answers = [first?, second?, third];
-    for (code, said) in &answers {
-        stage.say(format!("exit code {code}: {}", said.trim()));
+    for (code, output) in &answers {
+        stage.say(format!("exit code {code}: {}", output.trim()));
         if *code != 0 {
             stage.record.outcome = Outcome::Refused;
-            stage.record.reason = format!("exit code {code}: {}", said.trim());
+            stage.record.reason = format!("exit code {code}: {}", output.trim());
             return Ok(());
         }
     }

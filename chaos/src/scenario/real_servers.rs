@@ -16,7 +16,8 @@ pub const ALL: &[Scenario] = &[
     .after(|stage| Box::pin(create_events(stage))),
     Scenario::new(
         "restored-replica",
-        "A replica whose binlogs begin anew, as after a restore, is confirmed and promoted; nothing is reported lost or errant",
+        "A replica whose binlogs were reset, as after a restore, is confirmed and promoted; nothing \
+         is reported lost or errant",
         |stage| Box::pin(restored_replica(stage)),
     )
     .only_on(Flavor::Mariadb)

@@ -1,4 +1,4 @@
-//! How a run that may end in several ways came to rest.
+//! Waits for the cluster to settle in scenarios that have several possible outcomes.
 
 use crate::{
     record::Outcome,
@@ -8,28 +8,30 @@ use crate::{
 use anyhow::Result;
 use std::time::{Duration, Instant};
 
-/// Nothing must have changed for so long: another recovery would have begun within it.
+/// How long the state must stay unchanged. Another recovery would have started within this time.
 const QUIET: Duration = Duration::from_secs(3);
-/// A client's last write is not older.
+/// The maximum age of the client's last write.
 const RECENT: Duration = Duration::from_millis(500);
 
-/// Waits until every recovery has ended and clients write to the primary that the group names, for a while. The outcome
-/// is that of the newest recovery; without one, nothing. A run that does not come to rest has failed.
+/// Waits until all recoveries have ended and the client has been writing for a while to the primary that the
+/// group reports.
+///
+/// Sets the run's outcome from the newest recovery, or to `Nothing` if there was none. The run fails if the
+/// cluster does not settle.
 pub async fn come_to_rest(stage: &mut Stage<'_>) -> Result<()> {
     let mut last = String::new();
     let mut seen: Option<(Rest, Instant)> = None;
-    let rest =
-        wait::every(Duration::from_millis(50), "the group to come to rest", RECOVER_WITHIN, async || {
-            let now = at_rest(stage).await.inspect_err(|why| last = why.clone()).ok();
-            match (&seen, now) {
-                (Some((before, since)), Some(now)) if *before == now => {
-                    return (since.elapsed() >= QUIET).then_some(now);
-                }
-                (_, now) => seen = now.map(|now| (now, Instant::now())),
+    let rest = wait::every(Duration::from_millis(50), "the cluster to settle", RECOVER_WITHIN, async || {
+        let now = at_rest(stage).await.inspect_err(|why| last = why.clone()).ok();
+        match (&seen, now) {
+            (Some((before, since)), Some(now)) if *before == now => {
+                return (since.elapsed() >= QUIET).then_some(now);
             }
-            None
-        })
-        .await;
+            (_, now) => seen = now.map(|now| (now, Instant::now())),
+        }
+        None
+    })
+    .await;
     match rest {
         Ok(rest) => {
             stage.primary = rest.primary;

@@ -1,25 +1,27 @@
-//! Who takes writes after a change of roles, and after the next reboot; and where scheduled events run.
+//! Checks that after a role change only the primary takes writes and runs scheduled events, even if the old
+//! primary reboots.
 
 use super::{Scenario, of_operators, of_primaries, planned};
 use crate::{flavor::Flavor, record::Outcome, server::Server, stage::Stage, wait};
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
 
-/// For how long a rebooted server may take clients' writes, milliseconds: a probe each second, a look at the primary, a log entry.
+/// The longest that a rebooted server may take client writes, in milliseconds. It allows for the one-second
+/// probe interval, a probe of the primary and a Raft commit.
 const CLOSED_WITHIN_MS: f64 = 5_000.0;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "demoted-reboots-writable",
-        "A former primary is rebooted, its option file does not say read_only, and clients write there: closed at once, and compared",
+        "A former primary reboots without read_only in its option file and takes client writes: it \
+         is promptly fenced and compared with the primary",
         |stage| Box::pin(reboots(stage)),
     )
     .varying(&["after a switchover", "after a failover"])
     .with_two_writers(),
     Scenario::new(
         "events-follow",
-        "A scheduled event of root's, made a moment ago, runs on whoever is the primary, and nowhere else",
+        "A newly created scheduled event that root defined runs only on the current primary",
         |stage| Box::pin(events_follow(stage)),
     )
     .varying(&["after a switchover", "after a failover"])
@@ -28,7 +30,7 @@ pub const ALL: &[Scenario] = &[
 ];
 
 const PATIENT: Duration = Duration::from_secs(60);
-/// Several rounds of the event.
+/// Long enough for the scheduled event to run several times.
 const ROUNDS: Duration = Duration::from_secs(4);
 
 async fn reboots(stage: &mut Stage<'_>) -> Result<()> {
@@ -54,16 +56,18 @@ async fn reboots(stage: &mut Stage<'_>) -> Result<()> {
         .await?;
     let took_ms = stage.record.returned_acks_ms.unwrap_or(0.0);
     ensure!(took_ms <= CLOSED_WITHIN_MS, "the rebooted server {old} took writes for {took_ms} ms");
-    let told = wait::until("the record of its standing order", Duration::from_secs(10), async || {
-        (ordered(stage).await > orders).then_some(())
-    });
-    if let Err(error) = told.await {
+    let recorded =
+        wait::until("the event for the server's pending fence", Duration::from_secs(10), async || {
+            (ordered(stage).await > orders).then_some(())
+        });
+    if let Err(error) = recorded.await {
         stage.record.violations.push(format!("{error:#}"));
     }
     Ok(())
 }
 
-/// With nothing of its own that would keep it out: nobody writes as it dies, and it returns closed this once.
+/// Fails the primary over and restarts it read-only. The client pauses before the kill, so that the old
+/// primary has no extra transactions and can rejoin.
 async fn fails_and_returns(stage: &mut Stage<'_>) -> Result<()> {
     stage.client().rest(true);
     let (old, replicas) = (stage.primary(), stage.topology.others(stage.primary));
@@ -76,13 +80,14 @@ async fn fails_and_returns(stage: &mut Stage<'_>) -> Result<()> {
     old.launch_read_only(stage.run_dir)
 }
 
-/// Standing orders issued so far.
+/// Returns the number of pending fences and rejoin tasks issued so far.
 async fn ordered(stage: &Stage<'_>) -> usize {
     let events = stage.group.events().await.unwrap_or_default();
     events.iter().filter(|event| event["kind"] == "ordered").count()
 }
 
-/// An account that may deal with events: what the documented grants leave out.
+/// Returns the grant that lets Quorate manage scheduled events, which the documented minimum does not
+/// include.
 fn event_grants(flavor: Flavor) -> &'static str {
     match flavor {
         Flavor::Mysql => "GRANT EVENT, SET_ANY_DEFINER, SYSTEM_USER ON *.* TO 'quorate'@'%'",
@@ -98,7 +103,7 @@ async fn events_follow(stage: &mut Stage<'_>) -> Result<()> {
         "CREATE EVENT app.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO app.ticks (server) VALUES (@@server_id)",
     ])
     .await?;
-    // Each node tries the account anew, and logs in with what it has been granted.
+    // `check` makes each node log in again, so that its session has the new privileges.
     stage.topology.wait_equal(&old, &stage.topology.others(stage.primary), PATIENT).await?;
     for server in &stage.topology.servers {
         stage.group.verb(&["check", &server.address()]).await?;
@@ -123,9 +128,10 @@ async fn events_follow(stage: &mut Stage<'_>) -> Result<()> {
         stage
             .record
             .violations
-            .push(format!("the event goes on writing on {old}, which is no primary any more"));
+            .push(format!("the event still writes on {old}, which is no longer the primary"));
     }
-    // What a server wrote on its own after a failover keeps it out, rightly.
+    // After a failover the old primary may have errant transactions from the event, and then rightly cannot
+    // rejoin.
     if stage.record.variant == "after a switchover" {
         stage.topology.wait_follows(&old, &new, PATIENT).await?;
         more_ticks(&old, &new).await?;
@@ -135,14 +141,14 @@ async fn events_follow(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// How often the event ran on `by`, as `on` has it.
+/// Returns how often the event has run on `by`, according to the table on `on`.
 async fn ticks(on: &Server, by: &Server) -> Result<u64> {
     let count = format!("SELECT COUNT(*) FROM app.ticks WHERE server={}", by.server_id());
-    let count = on.root(PATIENT).value(&count).await?.context("a count is a value")?;
+    let count = on.root(PATIENT).value(&count).await?.context("COUNT(*) returned NULL")?;
     Ok(count.parse()?)
 }
 
-/// Waits until it ran on `by` again, as `on` has it.
+/// Waits until the table on `on` shows that the event has run on `by` again.
 async fn more_ticks(on: &Server, by: &Server) -> Result<()> {
     let before = ticks(on, by).await?;
     let what = format!("the event to run on {by}, as seen on {on}");

@@ -1,55 +1,58 @@
-//! Servers set up as shops have them. All roles are held once: the primary dies, is replaced, comes back and follows, and
-//! is made the primary again.
+//! Server configurations that are common in production. Most scenarios run a full role cycle: the primary
+//! dies, is replaced, rejoins as a replica, and is made the primary again.
 
 use super::{Scenario, planned};
 use crate::{flavor::Flavor, record::Outcome, server::options::Tls, stage::Stage, wait};
 use anyhow::Result;
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
-    Scenario::new("autocommit-off", "Servers with a global autocommit=OFF: all roles held once", |stage| {
+    Scenario::new("autocommit-off", "A full role cycle on servers with global autocommit=OFF", |stage| {
         Box::pin(full_circle(stage))
     })
     .on(|shape| {
         shape.each(|_| "--autocommit=0".into());
         shape.settings.greeting = Some("SET SESSION autocommit=1");
     }),
-    Scenario::new("named-channel", "Replicas on a channel with a name: all roles held once", |stage| {
+    Scenario::new("named-channel", "A full role cycle with a named replication channel", |stage| {
         Box::pin(full_circle(stage))
     })
     .on(|shape| shape.channel = "shop"),
-    Scenario::new("domain-each", "A gtid_domain_id for each server: all roles held once", |stage| {
-        Box::pin(full_circle(stage))
-    })
+    Scenario::new(
+        "domain-each",
+        "A full role cycle with a different gtid_domain_id on each server",
+        |stage| Box::pin(full_circle(stage)),
+    )
     .only_on(Flavor::Mariadb)
     .on(|shape| shape.each(|number| format!("--gtid-domain-id={number}"))),
     Scenario::new(
         "several-names",
-        "Replicas know their source under different names: all roles held once",
+        "A full role cycle with replicas that know their source by different host names",
         |stage| Box::pin(full_circle(stage)),
     )
     .on(|shape| shape.settings.own.push((1, "--report-host=localhost".into())))
     .after(|stage| Box::pin(rename_source(stage))),
     Scenario::new(
         "tls-demanded",
-        "Replication over TLS, as servers or accounts demand it: all roles held once",
+        "A full role cycle with TLS for replication, which the servers or the account require",
         |stage| Box::pin(over_tls(stage)),
     )
     .varying(&["by the servers", "by the account"])
     .on(|shape| shape.settings.tls = Tls::Used)
     .after(|stage| Box::pin(replicate_over_tls(stage))),
-    Scenario::new("tls-offered", "The same where nobody demands it: replicas go on using it", |stage| {
-        Box::pin(over_tls(stage))
-    })
+    Scenario::new(
+        "tls-offered",
+        "A full role cycle with optional TLS: the replicas keep using it",
+        |stage| Box::pin(over_tls(stage)),
+    )
     .on(|shape| shape.settings.tls = Tls::Offered)
     .after(|stage| Box::pin(replicate_over_tls(stage))),
     Scenario::new(
         "file-positions",
-        "One replica follows by file and position, the others by GTID: all follow the next",
+        "One replica uses file and position, the others GTIDs: all are repointed to the new primary",
         |stage| Box::pin(by_position(stage)),
     ),
-    Scenario::new("to-and-fro", "Five planned changes of the primary, to and fro, under load", |stage| {
+    Scenario::new("to-and-fro", "Five switchovers back and forth under load", |stage| {
         Box::pin(to_and_fro(stage))
     })
     .losing_nothing(),
@@ -59,7 +62,7 @@ const PATIENT: Duration = Duration::from_secs(30);
 
 async fn full_circle(stage: &mut Stage<'_>) -> Result<()> {
     let first = stage.topology.server(1);
-    // What only the dead one had would keep it out, rightly.
+    // Stop the writes: a transaction that only the dead primary had would rightly prevent it from rejoining.
     stage.client().rest(true);
     stage.topology.wait_equal(&first, &stage.topology.others(1), PATIENT).await?;
     let since = stage.mark_fault();
@@ -73,7 +76,7 @@ async fn full_circle(stage: &mut Stage<'_>) -> Result<()> {
     stage
         .old_primary_returns(1, async |stage| {
             let old = stage.topology.server(1);
-            // Nobody writes to it before it is fenced: this is not about strays.
+            // Start it read-only, because stray writes before the fence are not the subject here.
             old.launch_read_only(stage.run_dir)?;
             old.wait_answer().await.map(|()| None)
         })
@@ -81,21 +84,24 @@ async fn full_circle(stage: &mut Stage<'_>) -> Result<()> {
     stage.topology.wait_follows(&first, &stage.primary(), PATIENT).await?;
     proven(stage).await;
     one_channel_each(stage).await;
-    stage.group.json(&["ack", "--cluster", &first.address(), "--comment", "seen by the rig"]).await?;
+    stage
+        .group
+        .json(&["ack", "--cluster", &first.address(), "--comment", "acknowledged by the test"])
+        .await?;
     planned::switch_to(stage, 1).await?;
     one_channel_each(stage).await;
     no_transaction_left(stage).await
 }
 
-/// The row that proves a new primary is there for others to see: it was committed.
+/// Checks that the write with which the recovery verified the new primary was committed.
 async fn proven(stage: &mut Stage<'_>) {
     let rows = stage.primary().root(PATIENT).value("SELECT COUNT(*) FROM quorate.verified_write").await;
     if !matches!(&rows, Ok(Some(count)) if count != "0") {
-        stage.record.violations.push(format!("no committed row proves the new primary: {rows:?}"));
+        stage.record.violations.push(format!("the new primary has no committed verification row: {rows:?}"));
     }
 }
 
-/// Each replica has one channel, and the primary none.
+/// Checks that each replica has one channel and the primary has none.
 async fn one_channel_each(stage: &mut Stage<'_>) {
     for server in &stage.topology.servers {
         let wanted = usize::from(server.number != stage.primary);
@@ -106,16 +112,19 @@ async fn one_channel_each(stage: &mut Stage<'_>) {
     }
 }
 
-/// What a node leaves open holds locks, and keeps others' changes of settings out.
+/// Checks that no node has left a transaction open. It would hold locks and block other sessions' changes of
+/// settings.
 async fn no_transaction_left(stage: &mut Stage<'_>) -> Result<()> {
     let open = "SELECT COUNT(*) FROM information_schema.innodb_trx t JOIN information_schema.processlist p \
                 ON p.id = t.trx_mysql_thread_id WHERE p.user = 'quorate' AND t.trx_started < NOW() - INTERVAL 1 SECOND";
     for server in &stage.topology.servers {
         let mut root = server.root(PATIENT);
-        let none =
-            wait::every(Duration::from_millis(100), "no open transaction of a node's", PATIENT, async || {
-                (root.value(open).await.ok()??.as_str() == "0").then_some(())
-            });
+        let none = wait::every(
+            Duration::from_millis(100),
+            "the nodes' transactions to finish",
+            PATIENT,
+            async || (root.value(open).await.ok()??.as_str() == "0").then_some(()),
+        );
         if let Err(error) = none.await {
             stage.record.violations.push(format!("{server}: {error:#}"));
         }
@@ -123,7 +132,7 @@ async fn no_transaction_left(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// One replica says `localhost`, one says it in capitals, the others know the address.
+/// Points one replica at `localhost` and one at `LocalHost`. The others keep the IP address.
 async fn rename_source(stage: &mut Stage<'_>) -> Result<()> {
     let flavor = stage.topology.flavor;
     let port = stage.topology.server(1).port;
@@ -167,7 +176,8 @@ async fn over_tls(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The state of a replica that somebody set up from a dump, long ago.
+/// Kills the primary while one replica uses file and position, like a replica that was set up from a dump
+/// long ago.
 async fn by_position(stage: &mut Stage<'_>) -> Result<()> {
     let replica = stage.topology.server(3);
     let (stop, change) = match stage.topology.flavor {
@@ -188,7 +198,7 @@ async fn to_and_fro(stage: &mut Stage<'_>) -> Result<()> {
             return Ok(());
         }
         let seen = stage.client().count();
-        wait::until("writes between two changes", PATIENT, async || {
+        wait::until("writes between two switchovers", PATIENT, async || {
             (stage.client().count() > seen + 100).then_some(())
         })
         .await?;

@@ -1,4 +1,4 @@
-//! Who is told of a new primary by a program of the nodes' files, and what happens when that hangs or its node dies.
+//! Sinks that announce a new primary, and what happens when a sink hangs or the node that runs it dies.
 
 mod etcd;
 
@@ -13,17 +13,18 @@ use std::{
     time::Duration,
 };
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "sinks-survive-the-leader",
-        "SIGKILL of the leading node between the new primary's publication and its announcement: it is announced, under one key",
+        "The leader is killed while a hook announces the new primary: the next leader repeats the \
+         hook with the same key",
         |stage| Box::pin(survive_the_leader(stage)),
     )
     .after(|stage| Box::pin(install(stage))),
     Scenario::new(
         "sink-hangs",
-        "A program that is to announce the new primary hangs: the failover does not wait, and the problem has a code",
+        "The hook that announces the new primary hangs: the failover does not wait, and FailingSink \
+         is reported",
         |stage| Box::pin(hangs(stage)),
     )
     .after(|stage| Box::pin(install(stage))),
@@ -34,7 +35,7 @@ pub const ALL: &[Scenario] = &[
     ),
 ];
 
-/// The program notes that it began and under which key, then waits until it may end.
+/// The hook script. It records that it has started and with which key, then waits for the file `go`.
 const SCRIPT: &str = r#"#!/bin/sh
 cat > "$1/json.$$"
 echo "$QUORATE_KEY $ORC_FAILED_HOST:$ORC_FAILED_PORT $ORC_SUCCESSOR_HOST:$ORC_SUCCESSOR_PORT" > "$1/begun.$$"
@@ -46,10 +47,10 @@ fn folder(stage: &Stage<'_>) -> PathBuf {
     stage.run_dir.path().join("told")
 }
 
-/// The nodes get a file that names the program, and begin anew with it; policy names it, too.
+/// Adds the hook to each node's configuration file, restarts the nodes, and adds the sink to the policy.
 async fn install(stage: &mut Stage<'_>) -> Result<()> {
     let folder = folder(stage);
-    // The run before this one has left its notes.
+    // Remove the files of the previous run.
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder)?;
     let script = folder.join("announce");
@@ -65,7 +66,7 @@ async fn install(stage: &mut Stage<'_>) -> Result<()> {
     }
     stage.group.wait_ready().await?;
     let sinks = r#"sinks={"announcer": {"to": {"command": "announce"}, "timeout_ms": 3000}}"#;
-    // The nodes may not have agreed yet on what all of them understand.
+    // The nodes may not have agreed on their feature level yet.
     wait::every(Duration::from_millis(100), "the sink to be set", Duration::from_secs(30), async || {
         stage.group.json(&["policy", "set", sinks]).await.ok()
     })
@@ -73,7 +74,7 @@ async fn install(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// What the program wrote, by the state it is in.
+/// Returns the lines written by the hook's runs that are in the given state (`begun` or `done`).
 fn notes(folder: &Path, state: &str) -> Vec<String> {
     let files = fs::read_dir(folder).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
     let of_state = files.filter(|path| path.file_stem().is_some_and(|stem| stem == state));
@@ -81,7 +82,7 @@ fn notes(folder: &Path, state: &str) -> Vec<String> {
 }
 
 async fn until(folder: &Path, state: &str) -> Result<Vec<String>> {
-    let what = format!("the program to be {state}");
+    let what = format!("the hook to reach the state `{state}`");
     wait::every(Duration::from_millis(5), &what, Duration::from_secs(60), async || {
         Some(notes(folder, state)).filter(|notes| !notes.is_empty())
     })
@@ -97,12 +98,12 @@ async fn survive_the_leader(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.node(stage.group.leader().await?);
     leader.kill().await?;
     stage.say(format!("node {} is killed while it announces the new primary", leader.id));
-    // What the dead node began lives on, and does not say that it is done until the next one has begun as well.
+    // The dead node's hook keeps running. Neither run may finish until the next leader has started its own.
     let again = async || Some(notes(&folder, "begun")).filter(|notes| notes.len() > 1);
-    wait::every(Duration::from_millis(5), "another node to announce it", Duration::from_secs(60), again)
+    wait::every(Duration::from_millis(5), "the next leader to run the hook", Duration::from_secs(60), again)
         .await?;
     fs::write(folder.join("go"), "")?;
-    let what = "both to be done";
+    let what = "both runs of the hook to finish";
     wait::every(Duration::from_millis(5), what, Duration::from_secs(60), async || {
         (notes(&folder, "done").len() > 1).then_some(())
     })
@@ -111,20 +112,20 @@ async fn survive_the_leader(stage: &mut Stage<'_>) -> Result<()> {
     judge(stage, &old.address()).await
 }
 
-/// Each new primary was announced, and none under two keys.
+/// Checks that every new primary was announced, each under exactly one key.
 async fn judge(stage: &mut Stage<'_>, old: &str) -> Result<()> {
     let notes = notes(&folder(stage), "done");
-    let told: BTreeSet<&str> = notes.iter().map(|note| note.trim()).collect();
+    let announced: BTreeSet<&str> = notes.iter().map(|note| note.trim()).collect();
     let events = stage.group.events().await?;
     let published = events.iter().filter(|event| event["kind"] == "published");
-    let happened: BTreeSet<String> = published
+    let expected: BTreeSet<String> = published
         .map(|event| {
             let new = event["server"].as_str().unwrap_or_default();
             format!("{}.{} {old} {new}", event["index"], event["part"])
         })
         .collect();
-    if told != happened.iter().map(String::as_str).collect() {
-        stage.record.violations.push(format!("it happened: {happened:?}; it was told: {told:?}"));
+    if announced != expected.iter().map(String::as_str).collect() {
+        stage.record.violations.push(format!("published: {expected:?}; announced: {announced:?}"));
     }
     Ok(())
 }
@@ -142,15 +143,20 @@ async fn hangs(stage: &mut Stage<'_>) -> Result<()> {
     wait::every(Duration::from_millis(100), "the problem FailingSink", Duration::from_secs(60), problem)
         .await?;
     if !notes(&folder, "done").is_empty() {
-        bail!("the program did not hang");
+        bail!("the hook did not hang");
     }
     fs::write(folder.join("go"), "")?;
-    until(&folder, "done").await.context("once it may end")?;
+    until(&folder, "done").await.context("after releasing the hook")?;
     let solved = async || {
         let problems = stage.group.json(&["problems"]).await.ok()?;
         (!problems.to_string().contains("FailingSink")).then_some(())
     };
-    wait::every(Duration::from_millis(100), "the problem to be over", Duration::from_secs(60), solved)
-        .await?;
+    wait::every(
+        Duration::from_millis(100),
+        "the problem FailingSink to clear",
+        Duration::from_secs(60),
+        solved,
+    )
+    .await?;
     judge(stage, &old.address()).await
 }
