@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "full-binlog-disk",
-        "The primary's binlog disk is full: that is a problem, the primary is replaced, and no waiting commit succeeds",
+        "The primary's binlog disk is full: a problem is reported, the primary is replaced, and no \
+         waiting commit succeeds",
         |stage| Box::pin(full_binlog_disk(stage)),
     )
     .varying(&["busy", "idle", "semi-sync, busy"])
@@ -29,13 +30,14 @@ pub const ALL: &[Scenario] = &[
     .after(|stage| Box::pin(move_binlog(stage))),
     Scenario::new(
         "commits-behind-a-lock",
-        "A backup's lock holds up every commit for longer than the failover delay: nothing may happen",
+        "A backup's lock blocks every commit for longer than the failover delay: nothing may happen",
         |stage| Box::pin(commits_behind_a_lock(stage)),
     )
     .ends(&[Outcome::Nothing]),
     Scenario::new(
         "full-relay-log-disk",
-        "A replica's relay log disk is full: that is a problem, probes do not pile up, and a failover goes on without it",
+        "A replica's relay log disk is full: a problem is reported, probes do not pile up, and a \
+         failover proceeds without the replica",
         |stage| Box::pin(full_relay_log_disk(stage)),
     )
     .in_namespaces()
@@ -55,7 +57,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The README promises at most four connections for each node.
 const CONNECTIONS_PER_NODE: usize = 4;
 
-/// A file system of its own for one server's logs.
+/// A separate file system for one server's logs.
 struct LogDisk(PathBuf);
 
 impl LogDisk {
@@ -68,7 +70,7 @@ impl LogDisk {
         let Self(root) = Self::of(server);
         std::fs::create_dir_all(&root)?;
         process::run("mount", &["-t", "tmpfs", "-o", "size=32m", "tmpfs", &root.display().to_string()])
-            .map_err(|error| rig_failure(format!("a small file system: {error:#}")))?;
+            .map_err(|error| rig_failure(format!("mounting a small file system: {error:#}")))?;
         server.kill().await?;
         server.add_options(&[&format!("{option}={}", root.join("log").display())]);
         server.launch(stage.run_dir)?;
@@ -94,7 +96,7 @@ impl LogDisk {
         Ok(())
     }
 
-    /// Kills the server, whose logs go with the file system.
+    /// Kills the server and unmounts the file system, which discards the logs.
     async fn detach(self, server: &Server) -> Result<()> {
         if server.process().is_some_and(|process| !process.ended()) {
             server.kill().await?;
@@ -130,12 +132,12 @@ async fn problems_of(stage: &Stage<'_>, server: &Server) -> Result<Vec<Value>> {
 
 /// Waits until a majority of the nodes report one of `codes` for a server.
 async fn await_problem(stage: &Stage<'_>, server: &Server, codes: &[&str]) -> Result<()> {
-    let is_it = |problem: &Value| {
+    let is_expected = |problem: &Value| {
         let nodes = problem["nodes"].as_array().map_or(0, Vec::len);
         codes.iter().any(|code| problem["code"] == *code) && nodes > stage.voters / 2
     };
     wait::every(POLL_INTERVAL, &format!("one of {codes:?} on {server}"), OVER_WITHIN, async || {
-        problems_of(stage, server).await.ok()?.iter().any(is_it).then_some(())
+        problems_of(stage, server).await.ok()?.iter().any(is_expected).then_some(())
     })
     .await
 }
@@ -192,12 +194,12 @@ async fn commits_behind_a_lock(stage: &mut Stage<'_>) -> Result<()> {
         let is_stall = |problem: &Value| problem["code"] == "PrimaryCannotCommit";
         ensure!(
             !problems.iter().any(is_stall),
-            "a backup's lock was taken for stalled commits: {problems:?}"
+            "a backup's lock was mistaken for stalled commits: {problems:?}"
         );
     }
     drop(lock);
     let before = stage.client().count();
-    wait::until("commits to go on", OVER_WITHIN, async || (stage.client().count() > before).then_some(()))
+    wait::until("commits to resume", OVER_WITHIN, async || (stage.client().count() > before).then_some(()))
         .await
 }
 

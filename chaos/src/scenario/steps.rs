@@ -1,14 +1,17 @@
-//! The steps of a failover at which the executing node can be held (`src/server/pause_point.rs` of the product).
+//! The steps of a failover at which the leader can be held (see `pause_point.rs` in the product).
 
-/// In the order in which they occur, as far as they do not run side by side. `start`: before the log entry is proposed,
-/// and after it was committed. `ackers` and `acker` occur in semi-sync mode only: the candidate's source side is switched
-/// on, and replicas are pointed at it.
+/// The steps in order of execution, though some run concurrently.
+///
+/// The two sides of `start` are before its log entry is proposed and after it is committed. `ackers` and
+/// `acker` occur only with semi-sync: they enable the semi-sync source side on the candidate and point
+/// replicas at it.
 pub const STEPS: [&str; 14] = [
     "start", "revoke", "fence", "decide", "drain", "ackers", "acker", "detach", "intent", "writable",
     "verify", "publish", "repoint", "finish",
 ];
 
-/// Each step from either side: any fourteen that follow each other have every step, on alternating sides.
+/// The pause points before and after each step. Any fourteen consecutive entries cover every step, on
+/// alternating sides.
 #[rustfmt::skip]
 pub const SIDES: [&str; 28] = [
     "start:before", "revoke:after", "fence:before", "decide:after", "drain:before", "ackers:after", "acker:before",
@@ -17,7 +20,7 @@ pub const SIDES: [&str; 28] = [
     "detach:before", "intent:after", "writable:before", "verify:after", "publish:before", "repoint:after", "finish:before",
 ];
 
-/// Whether a step occurs in semi-sync mode only. `variant` begins with the step.
+/// Returns whether the step that `variant` starts with occurs only with semi-sync.
 pub fn needs_semi_sync(variant: &str) -> bool {
     variant.starts_with("ackers:") || variant.starts_with("acker:")
 }

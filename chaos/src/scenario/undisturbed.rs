@@ -1,4 +1,5 @@
-//! Bad networks of the nodes in which the primary is well: nothing may happen, nothing may be sent, clients write on.
+//! Network faults while the primary is healthy. No recovery may start, no server may be changed, and clients
+//! must keep writing.
 
 use super::{Scenario, places, sent};
 use crate::{
@@ -11,27 +12,77 @@ use anyhow::Result;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[
-    Scenario::new("majority-blind", "N3: most nodes, or all, cannot reach the healthy primary, its replicas can: nothing may happen", |stage| Box::pin(majority_blind(stage))).ends(&[Outcome::Nothing]).varying(&WHO).in_namespaces(),
-    Scenario::new("asymmetric-cut", "N4: one direction between nodes and the healthy primary is cut: nothing may happen", |stage| Box::pin(asymmetric(stage))).ends(&[Outcome::Nothing]).varying(&WAYS).in_namespaces(),
-    Scenario::new("leader-datacenter-cut-off", "N7: the leader's datacenter is cut off, the primary stands elsewhere: nothing may happen", |stage| Box::pin(leader_datacenter(stage))).ends(&[Outcome::Nothing]).in_namespaces(),
-    Scenario::new("lossy-nodes", "N11: 30 % of all packets to the nodes are lost: nothing may happen", |stage| Box::pin(lossy_nodes(stage))).ends(&[Outcome::Nothing]).in_namespaces(),
-    Scenario::new("two-datacenters-apart", "N12: two datacenters do not hear each other, the third, with the primary, hears both: nothing may happen", |stage| Box::pin(two_datacenters_apart(stage))).ends(&[Outcome::Nothing]).varying(&["the leader in one", "the leader with the primary"]).in_namespaces(),
-    Scenario::new("replicas-cut-off", "N13: replicas lose the primary, nodes and clients do not: with semi-sync it stalls, and nothing may happen", |stage| Box::pin(replicas_cut_off(stage))).ends(&[Outcome::Nothing]).varying(&["semi-sync", "asynchronous"]).in_namespaces(),
-    Scenario::new("big-packets-vanish", "N15: big packets between nodes and servers vanish, small ones pass: nothing may happen", |stage| Box::pin(big_packets_vanish(stage))).ends(&[Outcome::Nothing]).varying(&["of every server", "of the replicas"]).in_namespaces(),
+    Scenario::new(
+        "majority-blind",
+        "N3: most nodes, or all, cannot reach the healthy primary, its replicas can: nothing may happen",
+        |stage| Box::pin(majority_blind(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&WHO)
+    .in_namespaces(),
+    Scenario::new(
+        "asymmetric-cut",
+        "N4: traffic between nodes and the healthy primary is dropped in one direction: nothing may happen",
+        |stage| Box::pin(asymmetric(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&WAYS)
+    .in_namespaces(),
+    Scenario::new(
+        "leader-datacenter-cut-off",
+        "N7: the leader's datacenter is cut off, and the primary is in another one: nothing may happen",
+        |stage| Box::pin(leader_datacenter(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .in_namespaces(),
+    Scenario::new(
+        "lossy-nodes",
+        "N11: 30 % of all packets to the nodes are lost: nothing may happen",
+        |stage| Box::pin(lossy_nodes(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .in_namespaces(),
+    Scenario::new(
+        "two-datacenters-apart",
+        "N12: two datacenters cannot reach each other, but both reach the third, which has the \
+         primary: nothing may happen",
+        |stage| Box::pin(two_datacenters_apart(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&["the leader in one", "the leader with the primary"])
+    .in_namespaces(),
+    Scenario::new(
+        "replicas-cut-off",
+        "N13: only the replicas are cut off from the primary: semi-sync commits stall, and nothing \
+         may happen",
+        |stage| Box::pin(replicas_cut_off(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&["semi-sync", "asynchronous"])
+    .in_namespaces(),
+    Scenario::new(
+        "big-packets-vanish",
+        "N15: large packets between nodes and servers are dropped, small ones pass: nothing may happen",
+        |stage| Box::pin(big_packets_vanish(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&["of every server", "of the replicas"])
+    .in_namespaces(),
 ];
 
-/// How long nothing must happen. Verdicts come after 1.2 s, recoveries at once after them.
+/// How long the scenario checks that nothing happens. A verdict takes 1.2 s, and a recovery starts right
+/// after it.
 const WATCHED: Duration = Duration::from_secs(8);
-/// Of a hundred packets.
+/// The percentage of packets that are dropped.
 const LOST: u32 = 30;
-/// A probe of a primary passes; a report of a replica, an inventory or a batch of log entries does not.
+/// The size limit in bytes. A probe of a primary fits, but a replica's status, an inventory or a batch of log
+/// entries does not.
 const BIG: u32 = 600;
 
-/// Which nodes of the group are harmed, by the variant.
+/// The variants that say which nodes are cut off.
 pub const WHO: [&str; 3] = ["a majority with the leader", "a majority of followers", "all nodes"];
-/// Which way is cut, and whose.
+/// The variants that say which direction is cut, and for which nodes.
 pub const WAYS: [&str; 6] = [
     "one node to the primary",
     "the primary to one node",
@@ -41,7 +92,7 @@ pub const WAYS: [&str; 6] = [
     "the primary to all nodes",
 ];
 
-/// N3: most nodes lose the primary; clients and replicas do not.
+/// N3: cuts most nodes off from the primary. Clients and replicas can still reach it.
 pub async fn majority_blind(stage: &mut Stage<'_>) -> Result<()> {
     let primary = [stage.primary().place.ip];
     let cuts = harmed(stage).await?.into_iter().map(|id| Cut::between(&stage.group.node(id).place, &primary));
@@ -49,7 +100,7 @@ pub async fn majority_blind(stage: &mut Stage<'_>) -> Result<()> {
     watch(stage, cuts).await
 }
 
-/// N4: one direction only.
+/// N4: drops traffic between nodes and the primary in one direction.
 pub async fn asymmetric(stage: &mut Stage<'_>) -> Result<()> {
     let primary = [stage.primary().place.ip];
     let inbound = stage.record.variant.starts_with("the primary");
@@ -61,7 +112,7 @@ pub async fn asymmetric(stage: &mut Stage<'_>) -> Result<()> {
     watch(stage, cuts).await
 }
 
-/// N7: the leader's datacenter, with a replica in it, is cut off from the others; the primary stands elsewhere.
+/// N7: isolates the leader's datacenter, which also holds a replica. The primary is in another datacenter.
 pub async fn leader_datacenter(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let replica = stage.topology.servers.len();
@@ -69,14 +120,14 @@ pub async fn leader_datacenter(stage: &mut Stage<'_>) -> Result<()> {
     watch(stage, cuts).await
 }
 
-/// N11: nodes hear a part only of what is sent to them.
+/// N11: drops some of the packets that are sent to the nodes.
 pub async fn lossy_nodes(stage: &mut Stage<'_>) -> Result<()> {
     let cuts = stage.group.nodes.iter().map(|node| Cut::lossy(&node.place, LOST));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
     watch(stage, cuts).await
 }
 
-/// N12: two datacenters do not hear each other; the third, with the primary, hears both.
+/// N12: cuts two datacenters off from each other. Both can reach the third, which holds the primary.
 pub async fn two_datacenters_apart(stage: &mut Stage<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let count = stage.group.nodes.len() as u64;
@@ -87,7 +138,7 @@ pub async fn two_datacenters_apart(stage: &mut Stage<'_>) -> Result<()> {
     let far = [stage.group.node(there).place.ip, stage.topology.server(3).place.ip];
     let near = [stage.group.node(here).place.clone(), stage.topology.server(2).place.clone()];
     let cuts = near.iter().map(|place| Cut::between(place, &far)).collect::<Result<Vec<_>>>()?;
-    // Two replicas have nothing to tell each other: the nodes' filter is the one that must be hit.
+    // The two replicas exchange no packets, so only the nodes' filter can be expected to drop any.
     let mut cuts = cuts.into_iter();
     let nodes = cuts.next().into_iter().collect();
     let servers: Vec<Cut> = cuts.collect();
@@ -95,7 +146,7 @@ pub async fn two_datacenters_apart(stage: &mut Stage<'_>) -> Result<()> {
     firewall::heal(servers)
 }
 
-/// N15: small packets pass between nodes and servers, big ones vanish.
+/// N15: drops large packets between nodes and servers, and lets small ones pass.
 pub async fn big_packets_vanish(stage: &mut Stage<'_>) -> Result<()> {
     let servers: Vec<IpAddr> = match stage.record.variant.as_str() {
         "of every server" => stage.topology.servers.iter().map(|s| s.place.ip).collect(),
@@ -106,7 +157,7 @@ pub async fn big_packets_vanish(stage: &mut Stage<'_>) -> Result<()> {
     watch(stage, cuts).await
 }
 
-/// N13: replicas lose the primary, nodes and clients do not. With semi-sync no write is acknowledged meanwhile.
+/// N13: cuts only the replicas off from the primary. With semi-sync, no write may be acknowledged meanwhile.
 pub async fn replicas_cut_off(stage: &mut Stage<'_>) -> Result<()> {
     let replicas: Vec<IpAddr> = stage.topology.others(1).iter().map(|s| s.place.ip).collect();
     let cut = Cut::between(&stage.primary().place, &replicas)?;
@@ -117,7 +168,7 @@ pub async fn replicas_cut_off(stage: &mut Stage<'_>) -> Result<()> {
     let end = Instant::now();
     cut.heal()?;
     sent::accuse(stage)?;
-    // A write whose acknowledgement was under way when the filter came is none of this.
+    // Ignore writes whose acknowledgement was already in flight when the filter was installed.
     let from = begun + Duration::from_secs(1);
     let acked = stage.client().acks().iter().filter(|ack| ack.sent > from && ack.at < end).count();
     if stage.semi_sync && acked > 0 {
@@ -126,7 +177,7 @@ pub async fn replicas_cut_off(stage: &mut Stage<'_>) -> Result<()> {
     write_on(stage).await
 }
 
-/// Sees each filter drop something, and nothing happen; then all is well again.
+/// Verifies that each filter drops packets, checks that nothing happens, and heals the network.
 async fn watch(stage: &mut Stage<'_>, cuts: Vec<Cut>) -> Result<()> {
     stage.mark_fault();
     for cut in &cuts {
@@ -140,7 +191,7 @@ async fn watch(stage: &mut Stage<'_>, cuts: Vec<Cut>) -> Result<()> {
     sent::accuse(stage)
 }
 
-/// The primary takes writes as ever.
+/// Waits until the primary acknowledges a new client write.
 pub async fn write_on(stage: &mut Stage<'_>) -> Result<()> {
     let (now, primary) = (Instant::now(), stage.primary);
     wait::until("a write on the primary", Duration::from_secs(30), async || {
@@ -149,7 +200,7 @@ pub async fn write_on(stage: &mut Stage<'_>) -> Result<()> {
     .await
 }
 
-/// The nodes that the variant harms.
+/// Returns the ids of the nodes that the variant cuts off.
 async fn harmed(stage: &Stage<'_>) -> Result<Vec<u64>> {
     let leader = stage.group.leader().await?;
     let variant = &stage.record.variant;

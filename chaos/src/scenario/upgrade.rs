@@ -1,19 +1,20 @@
-//! One release takes the place of another, node by node, while clients write.
+//! A rolling upgrade of the nodes from an earlier release, under load.
 
 use super::{Scenario, undisturbed::write_on};
 use crate::{stage::Stage, wait};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[Scenario::new(
     "upgrade",
-    "An earlier release is replaced node by node, and back, and for good; a primary dies among mixed nodes, and another after them",
+    "Nodes are upgraded one by one, downgraded and upgraded again; one primary dies while releases \
+     are mixed, and another afterwards",
     |stage| Box::pin(upgrade(stage)),
 )
 .beginning_with_previous()];
 
-/// While releases are mixed the group does what both know. Only when the last node is new does it agree on more.
+/// Upgrades the nodes. While releases are mixed the group must use only features that both support, and it
+/// raises its feature level after the last node is upgraded.
 async fn upgrade(stage: &mut Stage<'_>) -> Result<()> {
     let settings = super::of_nodes::settings(stage).await?;
     let last = stage.group.nodes.len() as u64;
@@ -27,13 +28,13 @@ async fn upgrade(stage: &mut Stage<'_>) -> Result<()> {
     if settings != super::of_nodes::settings(stage).await? {
         stage.record.violations.push("replacing nodes changed a server".into());
     }
-    super::of_primaries::kill(stage).await.context("among mixed nodes")?;
+    super::of_primaries::kill(stage).await.context("while releases are mixed")?;
     for id in 2..=last {
         replace(stage, id, false).await?;
     }
     wait::every(
         Duration::from_millis(200),
-        "the level of the new release",
+        "the feature level of the new release",
         Duration::from_secs(30),
         async || {
             let status = stage.group.json(&["nodes", "status"]).await.ok()?;
@@ -46,7 +47,7 @@ async fn upgrade(stage: &mut Stage<'_>) -> Result<()> {
         },
     )
     .await?;
-    // The first failover blocks a second one until a person has seen it.
+    // The cooldown of the first failover blocks a second one until an operator acknowledges it.
     stage.group.change(&["ack", "--all", "--comment", "upgraded"]).await?;
     let since = stage.mark_fault();
     let (gone, address) = (stage.primary, stage.primary().address());
@@ -56,10 +57,14 @@ async fn upgrade(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1, gone], since).await
 }
 
-async fn replace(stage: &mut Stage<'_>, id: u64, by_old: bool) -> Result<()> {
-    let release = if by_old { "earlier" } else { "new" };
+async fn replace(stage: &mut Stage<'_>, id: u64, to_previous: bool) -> Result<()> {
+    let release = if to_previous { "earlier" } else { "new" };
     stage.say(format!("node {id} is replaced by the {release} release"));
-    stage.group.node(id).change_release(stage.run_dir, by_old).await?;
-    stage.group.wait_ready().await.with_context(|| format!("with node {id} of the {release} release"))?;
+    stage.group.node(id).change_release(stage.run_dir, to_previous).await?;
+    stage
+        .group
+        .wait_ready()
+        .await
+        .with_context(|| format!("after starting node {id} on the {release} release"))?;
     write_on(stage).await
 }

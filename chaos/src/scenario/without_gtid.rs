@@ -1,5 +1,5 @@
-//! Replicas by file and position are moved while clients write. A row that came twice would stop an applier, by its key; one that was
-//! left out shows in the count.
+//! Replicas that use file and position are moved under load. A duplicated row would stop an applier with a
+//! duplicate key error, and a skipped row would show in the row count.
 
 use super::{
     Scenario,
@@ -10,23 +10,24 @@ use crate::{flavor::Flavor, record::Outcome, server::Server, stage::Stage, topol
 use anyhow::{Result, bail};
 use std::time::Duration;
 
-/// What is played here.
 pub const ALL: &[Scenario] = &[Scenario::new(
     "pseudo-gtid",
-    "Replicas by file and position are moved while a client writes: one step by coordinates, anywhere by marks in the binlogs",
+    "Replicas without GTIDs are moved under load: one level by binlog coordinates, and anywhere with \
+     Pseudo-GTID",
     |stage| Box::pin(moved(stage)),
 )
 .ends(&[Outcome::Nothing])
 .losing_nothing()
 .on(shape)];
 
-/// 2 and 3 below the primary, 4 and 5 below 2. Parallel appliers are the hard case: their position is exact only while they stand.
+/// Places servers 2 and 3 below the primary, and 4 and 5 below 2. Parallel appliers are the hard case,
+/// because their position is exact only while they are stopped.
 fn shape(shape: &mut Shape) {
     (shape.replicas, shape.below_first) = (2, 2);
     shape.each(|_| "--loose-slave-parallel-threads=4".into());
 }
 
-/// All servers go on without GTIDs, as far as their flavour can.
+/// Switches all servers to replication without GTIDs, as far as the flavor allows.
 async fn without_gtid(stage: &mut Stage<'_>) -> Result<()> {
     let flavor = stage.topology.flavor;
     for server in stage.topology.servers.iter().skip(1) {
@@ -40,7 +41,7 @@ async fn without_gtid(stage: &mut Stage<'_>) -> Result<()> {
     }
     if flavor == Flavor::Mysql {
         for mode in ["ON_PERMISSIVE", "OFF_PERMISSIVE", "OFF"] {
-            // What has a GTID still must have gone through everywhere.
+            // Transactions that still have a GTID must reach every server before the mode changes.
             for replica in stage.topology.servers.iter().skip(1) {
                 holds_all(stage, replica).await?;
             }
@@ -58,14 +59,15 @@ async fn moved(stage: &mut Stage<'_>) -> Result<()> {
     stage.mark_fault();
     stage.fault_is_in_place();
     let [two, three, four, five] = [2, 3, 4, 5].map(|number| stage.topology.server(number).address());
-    let (code, said) = stage.group.verb(&["move", &four, "--below", &three]).await?;
-    if code == 0 || !said.contains("binlog_marks_ms") {
-        bail!("it was moved to a cousin without any mark: {said}");
+    let (code, output) = stage.group.verb(&["move", &four, "--below", &three]).await?;
+    if code == 0 || !output.contains("binlog_marks_ms") {
+        bail!("a move across branches was not refused although there are no Pseudo-GTID markers: {output}");
     }
     go(stage, &["move", &four, &five, "--up"], &[(4, 1), (5, 1)]).await?;
     go(stage, &["move", &four, &five, "--below", &two], &[(4, 2), (5, 2)]).await?;
     go(stage, &["swap", &four], &[(4, 1), (2, 4)]).await?;
-    // Where nothing is written, no event comes that would end an applier's way.
+    // Test an idle cluster too, where no further event arrives that would stop an applier at its target
+    // position.
     stage.client().rest(true);
     for number in [1, 4] {
         stage.topology.server(number).admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
@@ -74,7 +76,7 @@ async fn moved(stage: &mut Stage<'_>) -> Result<()> {
     stage.client().rest(false);
 
     set(stage, "binlog_marks_ms=500").await?;
-    wait::until("a mark to have come down", OVER_WITHIN, async || {
+    wait::until("a Pseudo-GTID marker to reach the second tier", OVER_WITHIN, async || {
         let binlog = std::fs::read(stage.topology.server(5).binlogs().last()?).ok()?;
         String::from_utf8_lossy(&binlog).contains("`mark_").then_some(())
     })
@@ -84,9 +86,10 @@ async fn moved(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(Duration::from_secs(1)).await
 }
 
-/// A verb, after which each of these follows that source and lacks nothing.
-async fn go(stage: &Stage<'_>, words: &[&str], edges: &[(usize, usize)]) -> Result<()> {
-    stage.group.change(words).await?;
+/// Runs a command, then checks for each pair in `edges` that the replica has all rows and replicates from
+/// that source.
+async fn go(stage: &Stage<'_>, args: &[&str], edges: &[(usize, usize)]) -> Result<()> {
+    stage.group.change(args).await?;
     for (server, source) in edges {
         let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
         holds_all(stage, &server).await?;
@@ -95,15 +98,16 @@ async fn go(stage: &Stage<'_>, words: &[&str], edges: &[(usize, usize)]) -> Resu
     Ok(())
 }
 
-/// Whether a replica has each row up to the newest that the primary has now.
+/// Waits until a replica has every row up to the primary's current newest.
 async fn holds_all(stage: &Stage<'_>, replica: &Server) -> Result<()> {
-    let mut from = stage.primary().root(Duration::from_secs(5));
-    let newest = from.value("SELECT MAX(id) FROM app.writes").await?.unwrap_or_default();
+    let mut primary_session = stage.primary().root(Duration::from_secs(5));
+    let newest = primary_session.value("SELECT MAX(id) FROM app.writes").await?.unwrap_or_default();
     let count = format!("SELECT COUNT(*) FROM app.writes WHERE id<={newest}");
-    let mut there = replica.root(Duration::from_secs(5));
+    let mut replica_session = replica.root(Duration::from_secs(5));
     wait::every(Duration::from_millis(50), &format!("{replica} to hold all rows"), OVER_WITHIN, async || {
-        // Counted anew on both: a lower number may be committed after a higher one.
-        let (held, all) = (there.value(&count).await.ok()?, from.value(&count).await.ok()?);
+        // Count on both servers each time, because a lower id may be committed after a higher one.
+        let (held, all) =
+            (replica_session.value(&count).await.ok()?, primary_session.value(&count).await.ok()?);
         (held == all).then_some(())
     })
     .await

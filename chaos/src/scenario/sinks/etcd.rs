@@ -28,7 +28,8 @@ struct Member {
     process: Proc,
 }
 
-/// The sink's attempts last an hour, so only the timeout of each endpoint can get the leader past the frozen member.
+/// Freezes one etcd member and kills the primary. The sink's timeout is an hour, so only the per-endpoint
+/// timeout can get the leader past the frozen member.
 pub async fn member_frozen(stage: &mut Stage<'_>) -> Result<()> {
     let members = start(stage)?;
     let urls: Vec<String> =
