@@ -1,4 +1,4 @@
-//! Plays a script on real servers.
+//! Runs a script on real servers.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -32,7 +32,7 @@ enum Client {
     Gone,
 }
 
-/// Three servers, used by one script after another.
+/// Three real servers, which all scripts share in turn.
 pub struct Stage {
     flavor: Flavor,
     pub servers: Vec<Server>,
@@ -40,11 +40,11 @@ pub struct Stage {
     names: Names,
     frozen: Vec<bool>,
     down: Vec<bool>,
-    /// How many of them the last script used.
+    /// The number of servers that the last script used, and that must therefore be reset.
     used: usize,
 }
 
-/// A script under way.
+/// The state of one running script.
 struct Play<'a> {
     stage: &'a mut Stage,
     clients: BTreeMap<&'static str, (u32, Client)>,
@@ -77,11 +77,11 @@ impl Stage {
         Self { flavor, servers, identities, names, frozen: vec![false; 3], down: vec![false; 3], used: 0 }
     }
 
-    /// Plays one script on servers as good as new.
+    /// Resets the servers, runs one script and returns its observations.
     pub async fn play(&mut self, script: &Script) -> Vec<String> {
         self.renew().await;
         self.used = script.servers;
-        let mut play = Play {
+        let mut run = Play {
             stage: self,
             clients: BTreeMap::new(),
             crowd: Vec::new(),
@@ -90,15 +90,15 @@ impl Stage {
             executed: BTreeMap::new(),
             seen: Vec::new(),
         };
-        for line in (script.lines)(play.stage.flavor) {
-            play.line(&line).await;
+        for line in (script.lines)(run.stage.flavor) {
+            run.line(&line).await;
         }
-        let seen = play.seen;
-        drop((play.clients, play.crowd, play.holder, play.executors));
+        let seen = run.seen;
+        drop((run.clients, run.crowd, run.holder, run.executors));
         seen
     }
 
-    /// Everything that a script has left behind is undone.
+    /// Undoes everything that the last script left behind.
     async fn renew(&mut self) {
         for at in 0..self.servers.len() {
             if std::mem::take(&mut self.frozen[at]) {
@@ -168,7 +168,7 @@ async fn reset<'a>(server: &Server, statements: &[&'a str]) -> Result<(), (&'a s
     let mut root = loop {
         match server.try_root().await {
             Ok(root) => break root,
-            // The crowd of the last script is still leaving.
+            // The connections of a `Saturate` fault in the last script may still be closing.
             Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -177,7 +177,7 @@ async fn reset<'a>(server: &Server, statements: &[&'a str]) -> Result<(), (&'a s
                   AND id<>CONNECTION_ID()";
     let ids: Vec<u64> = root.query(others).await.map_err(|error| (others, error))?;
     for id in ids {
-        // It may have gone by itself.
+        // The session may already have ended.
         let _ = root.query_drop(format!("KILL CONNECTION {id}")).await;
     }
     for statement in statements {
@@ -191,7 +191,7 @@ impl Play<'_> {
         &self.stage.servers[at - 1]
     }
 
-    /// A statement as these servers understand it.
+    /// Returns the SQL text of a statement for these servers.
     fn said(&self, statement: &Statement) -> String {
         self.stage.servers[0].install.words(&sql(self.stage.flavor, statement))
     }
@@ -202,56 +202,56 @@ impl Play<'_> {
 
     async fn line(&mut self, line: &Line) {
         match line {
-            Line::Login(who, at, account) => {
-                let words = self.login(who, *at, *account).await;
-                self.saw(line, words);
+            Line::Login(name, at, account) => {
+                let outcome = self.login(name, *at, *account).await;
+                self.saw(line, outcome);
             }
-            Line::Sends(who, what) => self.send(who, what),
-            Line::Hears(who) => {
-                let words = self.hear(who).await;
-                self.saw(line, words);
+            Line::Sends(name, statements) => self.send(name, statements),
+            Line::Hears(name) => {
+                let outcome = self.hear(name).await;
+                self.saw(line, outcome);
             }
-            Line::HearsNothing(who) => {
-                let heard = match &self.clients[who].1 {
+            Line::HearsNothing(name) => {
+                let response = match &self.clients[name].1 {
                     Client::Busy(task) if !task.is_finished() => None::<String>,
                     _ => Some("something".to_owned()),
                 };
-                self.saw(line, format!("{heard:?}"));
+                self.saw(line, format!("{response:?}"));
             }
-            Line::HangsUp(who) => {
-                let (_, client) = self.clients.get_mut(who).expect("a client of the script");
+            Line::HangsUp(name) => {
+                let (_, client) = self.clients.get_mut(name).expect("a client of the script");
                 if let Client::Busy(task) = std::mem::replace(client, Client::Gone) {
                     task.abort();
                 }
             }
-            Line::Does(at, what) => {
-                let words = self.operator(*at, what).await;
-                self.saw(line, words);
+            Line::Does(at, statements) => {
+                let outcome = self.operator(*at, statements).await;
+                self.saw(line, outcome);
             }
             Line::Changes(at, to, auto) => {
                 let text = change(self.stage.flavor, self.server(*to).port, *auto);
                 let mut conn = self.server(*at).root().await;
-                let words = run_all(&mut conn, &text).await;
-                self.saw(line, words);
+                let outcome = run_all(&mut conn, &text).await;
+                self.saw(line, outcome);
             }
-            Line::Kills(at, who, connection) => {
-                let id = u64::from(self.clients[who].0);
+            Line::Kills(at, name, connection) => {
+                let id = u64::from(self.clients[name].0);
                 let kill = match connection {
                     true => Statement::KillConnection(id),
                     false => Statement::KillQuery(id),
                 };
-                let words = self.operator(*at, &[kill]).await;
-                self.saw(line, words);
+                let outcome = self.operator(*at, &[kill]).await;
+                self.saw(line, outcome);
             }
             Line::Fault(at, fault) => self.fault(*at, fault).await,
             Line::Until(at, fact) => {
-                let came = self.wait_for(*at, fact).await;
-                self.saw(line, if came { "yes" } else { "never" });
+                let became_true = self.wait_for(*at, fact).await;
+                self.saw(line, if became_true { "yes" } else { "never" });
             }
             Line::See(at) => {
                 let facts = self.facts(*at).await;
-                let words = self.stage.names.facts(&facts);
-                self.saw(line, words);
+                let outcome = self.stage.names.facts(&facts);
+                self.saw(line, outcome);
             }
             Line::Rows(at) => {
                 let mut root = self.server(*at).root().await;
@@ -259,17 +259,18 @@ impl Play<'_> {
                 let rows: std::collections::BTreeSet<u64> = rows.into_iter().collect();
                 self.saw(line, format!("{rows:?}"));
             }
-            Line::Step(at, deed, ms) => self.step(line, *at, deed, 1, *ms).await,
-            Line::StepEnds(at, deed, ms) => self.step(line, *at, deed, 1, *ms).await,
-            Line::OtherStep(at, deed, ms) => self.step(line, *at, deed, 2, *ms).await,
+            Line::Step(at, action, ms) => self.step(line, *at, action, 1, *ms).await,
+            Line::StepEnds(at, action, ms) => self.step(line, *at, action, 1, *ms).await,
+            Line::OtherStep(at, action, ms) => self.step(line, *at, action, 2, *ms).await,
             Line::NewExecutor => {
-                // Its session stays: the process is gone, and the server has not noticed.
+                // Leak the executor so that its session stays open, like that of a crashed process that the
+                // server has not noticed.
                 std::mem::forget(self.executors.remove(&1));
             }
         }
     }
 
-    async fn login(&mut self, who: &'static str, at: usize, account: Account) -> &'static str {
+    async fn login(&mut self, name: &'static str, at: usize, account: Account) -> &'static str {
         let (user, password) = match account {
             Account::App => ("app", "app"),
             Account::Admin => ("admin", "admin"),
@@ -279,7 +280,7 @@ impl Play<'_> {
         match tokio::time::timeout(Duration::from_secs(1), attempt).await {
             Err(_) => "silent",
             Ok(Ok(conn)) => {
-                self.clients.insert(who, (conn.id(), Client::Idle(Box::new(conn))));
+                self.clients.insert(name, (conn.id(), Client::Idle(Box::new(conn))));
                 "let in"
             }
             Ok(Err(Error::Server(error))) => match error.code {
@@ -292,46 +293,47 @@ impl Play<'_> {
         }
     }
 
-    fn send(&mut self, who: &str, what: &[Statement]) {
-        let text: Vec<String> = what.iter().map(|statement| self.said(statement)).collect();
-        let (_, client) = self.clients.get_mut(who).expect("a client of the script");
+    fn send(&mut self, name: &str, statements: &[Statement]) {
+        let text: Vec<String> = statements.iter().map(|statement| self.said(statement)).collect();
+        let (_, client) = self.clients.get_mut(name).expect("a client of the script");
         let Client::Idle(mut conn) = std::mem::replace(client, Client::Gone) else {
-            panic!("{who} has not heard yet");
+            panic!("{name} is still waiting for a response");
         };
         *client = Client::Busy(tokio::spawn(async move {
-            let words = run_all(&mut conn, &text.join("; ")).await;
-            (*conn, words)
+            let outcome = run_all(&mut conn, &text.join("; ")).await;
+            (*conn, outcome)
         }));
     }
 
-    async fn hear(&mut self, who: &str) -> String {
-        let (_, client) = self.clients.get_mut(who).expect("a client of the script");
+    async fn hear(&mut self, name: &str) -> String {
+        let (_, client) = self.clients.get_mut(name).expect("a client of the script");
         match std::mem::replace(client, Client::Gone) {
             Client::Busy(task) => {
                 let Ok(done) = tokio::time::timeout(PATIENCE, task).await else {
                     return "nothing".to_owned();
                 };
-                let (conn, words) = done.expect("a client's task");
-                if words != "closed" {
+                let (conn, outcome) = done.expect("a client's task");
+                if outcome != "closed" {
                     *client = Client::Idle(Box::new(conn));
                 }
-                words
+                outcome
             }
             Client::Idle(mut conn) => {
-                // It said nothing; whether it is still connected shows when it does.
-                let words = run_all(&mut conn, "SELECT 1").await;
+                // The client has sent nothing, so a query is needed to find out whether it is still
+                // connected.
+                let outcome = run_all(&mut conn, "SELECT 1").await;
                 *client = Client::Idle(conn);
-                words
+                outcome
             }
             Client::Gone => "closed".to_owned(),
         }
     }
 
-    async fn operator(&mut self, at: usize, what: &[Statement]) -> String {
-        let text: Vec<String> = what.iter().map(|statement| self.said(statement)).collect();
+    async fn operator(&mut self, at: usize, statements: &[Statement]) -> String {
+        let text: Vec<String> = statements.iter().map(|statement| self.said(statement)).collect();
         let mut conn = self.server(at).root().await;
         match tokio::time::timeout(PATIENCE, run_all(&mut conn, &text.join("; "))).await {
-            Ok(words) => words,
+            Ok(outcome) => outcome,
             Err(_) => "nothing".to_owned(),
         }
     }
@@ -370,7 +372,7 @@ impl Play<'_> {
                 self.server(at).sql(&sql).await;
             }
             Fault::HoldApplier(row) => {
-                // A gap lock where the row will be.
+                // Takes a gap lock where the row will be inserted.
                 let mut conn = self.server(at).root().await;
                 conn.query_drop("BEGIN").await.expect("begin");
                 let lock = format!("SELECT * FROM app.t WHERE id>={row} LOCK IN SHARE MODE");
@@ -448,18 +450,18 @@ impl Play<'_> {
         crate::is_so(&facts, fact, other.as_ref())
     }
 
-    async fn step(&mut self, line: &Line, at: usize, deed: &Deed, node: u64, within_ms: u64) {
-        let of = match deed {
+    async fn step(&mut self, line: &Line, at: usize, script_action: &Deed, node: u64, within_ms: u64) {
+        let expected_server = match script_action {
             Deed::ReadFactsOf(other) => *other,
             _ => at,
         };
         let target = Target {
             server: ServerId(format!("s{at}")),
-            identity: self.stage.identities[of - 1].clone(),
+            identity: self.stage.identities[expected_server - 1].clone(),
             address: self.server(at).address(),
         };
         let action: Action =
-            crate::action(self.stage.flavor, deed, |to| self.server(to).as_source(), &self.executed);
+            crate::action(self.stage.flavor, script_action, |to| self.server(to).as_source(), &self.executed);
         let executor = self.executors.entry(node).or_insert_with(|| executor(node));
         let (step, within) = (Step::new(target, action), Duration::from_millis(within_ms));
         let end = match executor.open(&step.target, within).await {
@@ -469,15 +471,16 @@ impl Play<'_> {
             }
             Err(why) => StepEnd::Refused { why },
         };
-        let words = match line {
+        let outcome = match line {
             Line::StepEnds(..) => crate::seen::kind(&end).to_owned(),
             _ => self.stage.names.end(&end),
         };
         eprintln!("      {end}");
-        self.saw(line, words);
+        self.saw(line, outcome);
     }
 
-    /// Waits until the executors have noticed that a server which was killed is gone: the end of a connection takes its time.
+    /// Waits until all executors have noticed that a killed server is gone, because its connections do not
+    /// close instantly.
     async fn sessions_are_gone(&self, at: usize) {
         let target = Target {
             server: ServerId(format!("s{at}")),
@@ -511,16 +514,17 @@ async fn run_all(conn: &mut Conn, sql: &str) -> String {
         while !result.is_empty() {
             let _: Vec<mysql_async::Row> = result.collect().await?;
         }
-        // An error of a later statement is kept for whoever asks next.
+        // The driver reports an error of a later statement only when the remaining results are consumed.
         result.drop_result().await
     };
     match result.await {
         Ok(()) => "ok".to_owned(),
-        // Killed, going down, offline: the connection is over.
+        // The session was killed, or the server is shutting down or in offline mode.
         Err(Error::Server(error)) if matches!(error.code, 1053 | 1927 | 3032 | 3169 | 4031) => {
             "closed".to_owned()
         }
-        // SLEEP in a write that is interrupted fails at commit on MySQL, and says so by another number.
+        // On MySQL, an interrupted SLEEP inside a write fails at commit, with another error code than on
+        // MariaDB.
         Err(Error::Server(error)) if error.code == 3100 => "error 1317".to_owned(),
         Err(Error::Server(error)) => format!("error {}", error.code),
         Err(_) => "closed".to_owned(),

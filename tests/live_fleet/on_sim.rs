@@ -1,4 +1,4 @@
-//! Plays a script on the simulated servers, in virtual time.
+//! Runs a script on the simulated servers, in virtual time.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +28,7 @@ use crate::{
     seen::Names,
 };
 
-/// The longest that anything is waited for, virtual milliseconds.
+/// Timeout for every wait, in virtual milliseconds.
 const PATIENCE_MS: u64 = 120_000;
 
 struct Client {
@@ -48,7 +48,7 @@ pub struct OnSim {
     seen: Vec<String>,
 }
 
-/// What is seen when the script is played here.
+/// Runs a script on simulated servers and returns its observations.
 pub fn play(script: &Script, flavor: Flavor) -> Vec<String> {
     let specs: Vec<ServerSpec> = (1..=script.servers as u32)
         .map(|number| ServerSpec {
@@ -62,7 +62,7 @@ pub fn play(script: &Script, flavor: Flavor) -> Vec<String> {
         uuids: specs.iter().enumerate().filter_map(|(at, spec)| Some((spec.uuid.clone()?, at + 1))).collect(),
         addresses: specs.iter().enumerate().map(|(at, spec)| (spec.address.clone(), at + 1)).collect(),
     };
-    let mut stage = OnSim {
+    let mut run = OnSim {
         flavor,
         fleet: Fleet::new(specs),
         now_ms: 0,
@@ -73,10 +73,10 @@ pub fn play(script: &Script, flavor: Flavor) -> Vec<String> {
         seen: Vec::new(),
     };
     for line in (script.lines)(flavor) {
-        stage.line(&line);
-        stage.settle();
+        run.line(&line);
+        run.settle();
     }
-    stage.seen
+    run.seen
 }
 
 fn no(server: usize) -> ServerNo {
@@ -84,7 +84,7 @@ fn no(server: usize) -> ServerNo {
 }
 
 impl OnSim {
-    /// Everything that is due happens; clients hear what they are told.
+    /// Processes all events that are due and delivers the responses to the clients.
     fn settle(&mut self) {
         self.fleet.advance(self.now_ms, &mut OpenNet);
         for happened in self.fleet.take_done() {
@@ -105,7 +105,7 @@ impl OnSim {
         }
     }
 
-    /// Lets time pass until `done`; whether it came to that.
+    /// Advances virtual time until `done` returns true. Returns false on a timeout.
     fn pass_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) -> bool {
         let end = self.now_ms + PATIENCE_MS;
         loop {
@@ -127,80 +127,81 @@ impl OnSim {
 
     fn line(&mut self, line: &Line) {
         match line {
-            Line::Login(who, at, account) => {
-                let outcome = self.fleet.connect(no(*at), who, *account, self.now_ms);
+            Line::Login(name, at, account) => {
+                let outcome = self.fleet.connect(no(*at), name, *account, self.now_ms);
                 if let Dialled::Greeted(session) = outcome {
-                    self.clients.insert(who, Client { session, ticket: None, heard: None });
+                    self.clients.insert(name, Client { session, ticket: None, heard: None });
                 }
                 self.saw(line, dialled(&outcome));
             }
-            Line::Sends(who, what) => {
-                let client = self.clients.get_mut(who).expect("a client of the script");
-                client.ticket = Some(self.fleet.send(client.session, what.clone(), self.now_ms));
+            Line::Sends(name, statements) => {
+                let client = self.clients.get_mut(name).expect("a client of the script");
+                client.ticket = Some(self.fleet.send(client.session, statements.clone(), self.now_ms));
                 client.heard = None;
             }
-            Line::Hears(who) => {
-                let asked = self.clients[who].ticket.is_some();
-                self.pass_until(|stage| !asked || stage.clients[who].heard.is_some());
-                let client = self.clients.get_mut(who).expect("a client of the script");
+            Line::Hears(name) => {
+                let has_request = self.clients[name].ticket.is_some();
+                self.pass_until(|run| !has_request || run.clients[name].heard.is_some());
+                let client = self.clients.get_mut(name).expect("a client of the script");
                 client.ticket = None;
-                // Who asked nothing is told nothing, unless it was cut off.
-                let quiet = if asked { "nothing" } else { "ok" };
+                // An idle client counts as "ok" unless it was disconnected. The real runner checks this with
+                // a query.
+                let quiet = if has_request { "nothing" } else { "ok" };
                 let heard = client.heard.take().unwrap_or_else(|| quiet.to_owned());
                 self.saw(line, heard);
             }
-            Line::HearsNothing(who) => {
+            Line::HearsNothing(name) => {
                 self.settle();
-                let heard = self.clients[who].heard.clone();
+                let heard = self.clients[name].heard.clone();
                 self.saw(line, format!("{heard:?}"));
             }
-            Line::HangsUp(who) => {
-                let session = self.clients[who].session;
+            Line::HangsUp(name) => {
+                let session = self.clients[name].session;
                 self.fleet.hang_up(session, self.now_ms);
             }
-            Line::Does(at, what) => {
-                let words = self.operator(*at, what.clone());
-                self.saw(line, words);
+            Line::Does(at, statements) => {
+                let result = self.operator(*at, statements.clone());
+                self.saw(line, result);
             }
             Line::Changes(at, to, sets_auto_position) => {
                 let source = self.fleet.server(no(*to)).spec.address.clone();
                 let sets_auto_position = *sets_auto_position;
                 let change =
                     ChangeSource { source, heartbeat_ms: 500, connect_retry_s: 1, sets_auto_position };
-                let words = self.operator(*at, vec![Statement::ChangeSource(String::new(), change)]);
-                self.saw(line, words);
+                let result = self.operator(*at, vec![Statement::ChangeSource(String::new(), change)]);
+                self.saw(line, result);
             }
-            Line::Kills(at, who, connection) => {
-                let id = Fleet::connection_id(self.clients[who].session);
+            Line::Kills(at, name, connection) => {
+                let id = Fleet::connection_id(self.clients[name].session);
                 let kill = match connection {
                     true => Statement::KillConnection(id),
                     false => Statement::KillQuery(id),
                 };
-                let words = self.operator(*at, vec![kill]);
-                self.saw(line, words);
+                let result = self.operator(*at, vec![kill]);
+                self.saw(line, result);
             }
             Line::Fault(at, fault) => self.fault(*at, fault),
             Line::Until(at, fact) => {
-                let came = self.pass_until(|stage| stage.is_so(*at, fact));
-                self.saw(line, if came { "yes" } else { "never" });
+                let became_true = self.pass_until(|run| run.is_so(*at, fact));
+                self.saw(line, if became_true { "yes" } else { "never" });
             }
             Line::See(at) => {
                 let facts = self.facts(*at);
-                let words = self.names.facts(&facts);
-                self.saw(line, words);
+                let result = self.names.facts(&facts);
+                self.saw(line, result);
             }
             Line::Rows(at) => {
                 let rows = format!("{:?}", self.fleet.server(no(*at)).log.rows());
                 self.saw(line, rows);
             }
-            Line::Step(at, deed, ms) => self.step(line, *at, deed, 1, *ms),
-            Line::StepEnds(at, deed, ms) => self.step(line, *at, deed, 1, *ms),
-            Line::OtherStep(at, deed, ms) => self.step(line, *at, deed, 2, *ms),
+            Line::Step(at, action, ms) => self.step(line, *at, action, 1, *ms),
+            Line::StepEnds(at, action, ms) => self.step(line, *at, action, 1, *ms),
+            Line::OtherStep(at, action, ms) => self.step(line, *at, action, 2, *ms),
             Line::NewExecutor => self.executors.retain(|(_, node), _| *node != 1),
         }
     }
 
-    /// An operator's session of its own.
+    /// Runs statements in a new operator session and returns the outcome.
     fn operator(&mut self, at: usize, what: Vec<Statement>) -> String {
         let Dialled::Greeted(session) = self.fleet.connect(no(at), "op", Account::Admin, self.now_ms) else {
             return "not let in".to_owned();
@@ -277,24 +278,24 @@ impl OnSim {
         crate::is_so(&facts, fact, other.as_ref())
     }
 
-    fn step(&mut self, line: &Line, at: usize, deed: &Deed, node: u64, within_ms: u64) {
-        let of = match deed {
+    fn step(&mut self, line: &Line, at: usize, script_action: &Deed, node: u64, within_ms: u64) {
+        let expected_server = match script_action {
             Deed::ReadFactsOf(other) => *other,
             _ => at,
         };
         let spec = &self.fleet.server(no(at)).spec;
         let target = Target {
             server: ServerId(format!("s{at}")),
-            identity: self.fleet.server(no(of)).spec.identity(),
+            identity: self.fleet.server(no(expected_server)).spec.identity(),
             address: spec.address.clone(),
         };
-        let action = self.action(deed);
+        let action = self.action(script_action);
         let end = self.run_step(at, node, &Step::new(target, action), within_ms);
-        let words = match line {
+        let outcome = match line {
             Line::StepEnds(..) => crate::seen::kind(&end).to_owned(),
             _ => self.names.end(&end),
         };
-        self.saw(line, words);
+        self.saw(line, outcome);
     }
 
     fn action(&self, deed: &Deed) -> Action {
@@ -357,7 +358,7 @@ fn dialled(outcome: &Dialled) -> &'static str {
     }
 }
 
-/// A wire without a network: an answer is there as soon as the server gives it.
+/// A `Wire` without network latency: a response arrives as soon as the server produces it.
 struct Direct<'a> {
     stage: &'a mut OnSim,
     session: SessionNo,
@@ -419,10 +420,10 @@ impl OnSim {
     }
 }
 
-/// Runs a future that never waits.
+/// Runs a future that completes on its first poll.
 fn at_once<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(end) => end,
-        Poll::Pending => unreachable!("a direct wire waits for nothing"),
+        Poll::Pending => unreachable!("a direct wire never waits"),
     }
 }

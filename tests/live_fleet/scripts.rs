@@ -1,4 +1,5 @@
-//! The scripts. Those about lost data tell what `docs/` and the executor's comments say was measured.
+//! The scripts. Those about lost data verify the server behaviour that `docs/` and the executor's comments
+//! rely on.
 
 mod backups;
 mod replication;
@@ -10,13 +11,11 @@ use quorate::model::server::Flavor;
 
 use crate::line::Script;
 
-/// Told for both flavours.
 const BOTH: &[Flavor] = &[Flavor::MySql, Flavor::MariaDb];
-/// Of one.
 const MYSQL: &[Flavor] = &[Flavor::MySql];
 const MARIADB: &[Flavor] = &[Flavor::MariaDb];
 
-/// All of them.
+/// Returns all scripts.
 pub fn all() -> Vec<Script> {
     let parts = [
         replication::scripts(),

@@ -1,4 +1,4 @@
-//! A promotion meets the locks of a backup on its candidate.
+//! Scripts in which a backup holds a lock on the candidate during a promotion.
 
 use super::{BOTH, MYSQL};
 use crate::{
@@ -6,14 +6,15 @@ use crate::{
     line::{Deed, Fact, Fault, Line, Script, insert},
 };
 
-/// Long enough for every step that can end.
+/// A timeout that is long enough for every step that can finish.
 const LONG_MS: u64 = 30_000;
 
 fn step(server: usize, deed: Deed) -> Line {
     Line::Step(server, deed, LONG_MS)
 }
 
-/// Server 2 follows server 1, has the table of the proof from there, and a backup holds that lock on it.
+/// Returns the start of a failover: server 2 has replicated the test-write table from server 1, a backup
+/// holds `lock` on server 2, and server 1 is dead.
 fn locked(lock: BackupLock) -> Vec<Line> {
     vec![
         Line::Fault(2, Fault::Follow(1)),
@@ -39,7 +40,7 @@ fn over() -> [Line; 2] {
 pub fn scripts() -> Vec<Script> {
     vec![
         Script {
-            name: "a lock that holds writes off is seen before anybody opens the server",
+            name: "a lock that blocks writes is detected before the server is made writable",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -55,7 +56,8 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a server that is opened under it takes no write, and can be closed again",
+            name: "a server that is made writable under a backup lock accepts no write, and can be \
+                 made read-only again",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -71,7 +73,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a server whose instance is locked for backup is promoted, and forgets its source later",
+            name: "a server under LOCK INSTANCE FOR BACKUP is promoted, and its channel is removed later",
             flavors: MYSQL,
             servers: 2,
             lines: |_| {

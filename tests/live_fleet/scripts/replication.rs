@@ -1,4 +1,4 @@
-//! Receivers, relay logs, appliers, positions.
+//! Scripts about receivers, relay logs, appliers and GTID positions.
 
 use quorate::model::facts::Receiver;
 
@@ -8,7 +8,7 @@ use crate::{
     line::{Fact, Fault, Line, Script, insert, start, stop},
 };
 
-/// Server 2 has received two rows more than it has applied, and its source is dead.
+/// Returns lines after which server 2 has two received but unapplied rows, and its source is dead.
 pub fn with_unapplied() -> Vec<Line> {
     vec![
         Line::Fault(2, Fault::Follow(1)),
@@ -32,7 +32,7 @@ fn after(mut lines: Vec<Line>, more: Vec<Line>) -> Vec<Line> {
 pub fn scripts() -> Vec<Script> {
     vec![
         Script {
-            name: "a replica applies what its source writes, and hears heartbeats",
+            name: "a replica applies its source's writes and receives heartbeats",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -51,7 +51,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "what was received is applied after the source's death",
+            name: "received transactions are applied after the source has died",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -87,7 +87,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "starting the receiver beside a stopped applier: MariaDB deletes the relay log",
+            name: "starting the receiver with the applier stopped: MariaDB deletes the relay log",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -120,7 +120,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "CHANGE beside a running applier keeps the relay log",
+            name: "CHANGE with the applier running keeps the relay log",
             flavors: MYSQL,
             servers: 3,
             lines: |_| {
@@ -145,7 +145,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a restarted replica has its relay log on MySQL, and not on MariaDB",
+            name: "a restarted replica keeps its relay log on MySQL, but not on MariaDB",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -163,7 +163,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "RESET forgets the channel and what it received",
+            name: "RESET removes the channel and its relay log",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -180,7 +180,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "statements about a channel that is not there",
+            name: "statements on a channel that does not exist",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -192,7 +192,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a frozen source: the receiver gives up at its time-out, and is back after the thaw",
+            name: "a frozen source: the receiver times out, and reconnects after the thaw",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -215,7 +215,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a killed source: the receiver is refused, and back after the restart",
+            name: "a killed source: the receiver cannot connect, and reconnects after the restart",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -254,7 +254,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a row in the way stops the applier",
+            name: "a conflicting row stops the applier",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -268,7 +268,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a replica with transactions of its source that the source has not is turned away for good",
+            name: "a replica is pointed at a source that lacks some of its transactions",
             flavors: BOTH,
             servers: 3,
             lines: |_| {
@@ -280,7 +280,8 @@ pub fn scripts() -> Vec<Script> {
                     Line::Fault(3, Fault::Follow(1)),
                     Line::Until(3, Fact::HasApplied(1)),
                     Line::Does(3, stop(Thread::Both)),
-                    // Server 3 writes as if it had been promoted; server 2 then follows it, and after that server 1.
+                    // Server 3 writes as if it had been promoted. Server 2 replicates that write and is then
+                    // pointed back at server 1.
                     Line::Fault(3, Fault::Errant(2)),
                     Line::Changes(2, 3, true),
                     Line::Does(2, start(Thread::Both)),
@@ -316,7 +317,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a former primary is given the position it has; an older one is refused",
+            name: "a former primary accepts its current GTID position and refuses an older one",
             flavors: MARIADB,
             servers: 2,
             lines: |_| {

@@ -1,4 +1,4 @@
-//! Commits that wait, and what ends the waiting.
+//! Scripts about commits that wait for a semi-sync acknowledgement, and about what ends the wait.
 
 use super::{BOTH, MYSQL};
 use crate::{
@@ -7,7 +7,8 @@ use crate::{
 };
 use quorate::model::server::Flavor;
 
-/// Semi-sync on server 1 without an acker, and a client's commit that waits.
+/// Returns lines that enable semi-sync on server 1 without any semi-sync replica, and leave one client's
+/// commit waiting.
 fn one_waits(timeout_ms: u64) -> Vec<Line> {
     vec![
         Line::Does(1, vec![Statement::SemiSyncTimeout(timeout_ms), Statement::SemiSyncSource(true)]),
@@ -27,7 +28,7 @@ fn after(mut lines: Vec<Line>, more: Vec<Line>) -> Vec<Line> {
 pub fn scripts() -> Vec<Script> {
     vec![
         Script {
-            name: "a commit that waits is in the binlog and not yet seen by readers",
+            name: "a waiting commit is in the binlog but not yet visible to readers",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -35,7 +36,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "KILL QUERY of a waiting commit: MariaDB acknowledges it, MySQL goes on waiting",
+            name: "KILL QUERY of a waiting commit: MariaDB acknowledges it, MySQL keeps waiting",
             flavors: BOTH,
             servers: 1,
             lines: |flavor| {
@@ -69,7 +70,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "waiting commits hold off read_only until the lock wait times out",
+            name: "waiting commits block read_only until the lock wait times out",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -104,7 +105,8 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "offline_mode cuts waiting clients without an OK; then semi-sync goes off and read_only on",
+            name: "offline_mode disconnects waiting clients without an OK; then semi-sync goes off and \
+                 read_only on",
             flavors: MYSQL,
             servers: 1,
             lines: |_| {
@@ -129,7 +131,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "with a finite time-out a source that was frozen acknowledges alone after the thaw",
+            name: "with a finite timeout, a frozen source confirms a commit without a replica after the thaw",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -166,7 +168,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "CREATE USER that waits holds up logins",
+            name: "a waiting CREATE USER blocks logins",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -186,7 +188,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a semi-sync replica that connects acknowledges what waits",
+            name: "a semi-sync replica that connects acknowledges the waiting commits",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -207,7 +209,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "an acknowledgement comes from the relay log, not from the applier; with two wanted one is not enough",
+            name: "a replica acknowledges on receipt, not on apply; if two are required, one is not enough",
             flavors: BOTH,
             servers: 3,
             lines: |flavor| {
@@ -239,7 +241,8 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a source that gave up waiting goes back to it when a replica has caught up",
+            name: "a source that fell back to asynchronous replication resumes semi-sync when a \
+                 replica has caught up",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -258,14 +261,15 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "offline_mode at the source cuts its replicas off",
+            name: "offline_mode on the source disconnects its replicas",
             flavors: MYSQL,
             servers: 2,
             lines: |_| {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
                     Line::Does(1, vec![Statement::OfflineMode(true)]),
-                    // An attempt that was under way may end in the middle of its TLS handshake (2026): the next one is refused.
+                    // A connection attempt in progress may fail in its TLS handshake (error 2026). The next
+                    // attempt gets error 3032.
                     Line::Until(2, Fact::ReceiverError(3032)),
                     Line::See(2),
                 ]

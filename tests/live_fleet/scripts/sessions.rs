@@ -1,4 +1,4 @@
-//! Writers that stand in the way, statements that land late, connections that are taken.
+//! Scripts about blocking writers, statements that take effect late, and exhausted connections.
 
 use super::BOTH;
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 pub fn scripts() -> Vec<Script> {
     vec![
         Script {
-            name: "a statement sent to a frozen server lands when it thaws, though its sender is gone",
+            name: "a statement sent to a frozen server runs when it thaws, although its client is gone",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -33,7 +33,8 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 vec![
                     Line::Login("gone", 1, Account::Admin),
-                    // What the script before left running would be taken for the statement that is sent here.
+                    // A statement left running by the previous script would be mistaken for the one that is
+                    // sent here.
                     Line::Until(1, Fact::Busy(0)),
                     Line::Sends("gone", vec![Statement::Sleep(700), Statement::ReadOnly(true)]),
                     Line::Until(1, Fact::Busy(1)),
@@ -66,7 +67,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a table lock holds read_only off; an idle transaction does not, and cannot commit afterwards",
+            name: "a table lock blocks read_only; an idle transaction does not, and cannot commit afterwards",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -93,7 +94,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a saturated server turns clients away and lets others finish",
+            name: "a saturated server rejects new clients and keeps serving connected ones",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
