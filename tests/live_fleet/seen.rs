@@ -1,4 +1,5 @@
-//! Observations in words that mean the same on simulated and real servers: no addresses, uuids, times or texts.
+//! Formats observations so that they are equal on simulated and real servers: without addresses, UUIDs, times
+//! or messages.
 
 use quorate::{
     core::step::StepEnd,
@@ -8,12 +9,12 @@ use quorate::{
     },
 };
 
-/// Who is who, to put numbers in place of names.
+/// Maps UUIDs and addresses to server numbers.
 #[derive(Debug, Default, Clone)]
 pub struct Names {
-    /// `server_uuid`s with their servers' numbers.
+    /// Each `server_uuid` with its server's number.
     pub uuids: Vec<(String, usize)>,
-    /// Addresses with them.
+    /// Each address with its server's number.
     pub addresses: Vec<(Address, usize)>,
 }
 
@@ -29,7 +30,8 @@ impl Names {
         found.map_or_else(|| "?".to_owned(), |(_, number)| number.to_string())
     }
 
-    /// A set, its sources by number. Sorted, since uuids sort otherwise than numbers.
+    /// Formats a GTID set with server numbers instead of UUIDs. The parts are sorted again, because UUIDs
+    /// sort differently.
     pub fn set(&self, set: &impl ToString) -> String {
         let text = self.in_numbers(&set.to_string());
         let mut parts: Vec<&str> = text.split(',').collect();
@@ -37,7 +39,7 @@ impl Names {
         parts.join(",")
     }
 
-    /// The facts that matter.
+    /// Formats the facts that are compared.
     pub fn facts(&self, facts: &ServerFacts) -> String {
         let switches = [
             (facts.read_only, "read_only"),
@@ -58,12 +60,14 @@ impl Names {
         );
         for channel in &facts.channels {
             let code = |error: &Option<(u32, String)>| error.as_ref().map_or(0, |(code, _)| *code);
-            // Cannot connect, lost while connecting: whether a dying process still takes a connection is chance.
+            // 2003 (cannot connect) and 2013 (lost connection) are merged, because a dying process may or may
+            // not still accept a connection.
             let receiver_error = match code(&channel.receiver_error) {
                 2003 | 2013 => "connection".to_owned(),
                 other => other.to_string(),
             };
-            // Without a connection MySQL's answer depends on whether its last event was a heartbeat.
+            // While the receiver is disconnected, MySQL's lag depends on whether the last event was a
+            // heartbeat, so it is not compared.
             let lag = match (channel.receiver, channel.lag_s) {
                 (Receiver::Running, Some(_)) => "known",
                 (Receiver::Running, None) => "unknown",
@@ -82,7 +86,7 @@ impl Names {
         text
     }
 
-    /// How a step ended.
+    /// Formats a step's outcome and its report.
     pub fn end(&self, end: &StepEnd) -> String {
         match end {
             StepEnd::Done(report) => {
@@ -99,7 +103,7 @@ impl Names {
     }
 }
 
-/// The kind of end alone.
+/// Returns only the kind of a step's outcome.
 pub fn kind(end: &StepEnd) -> &'static str {
     match end {
         StepEnd::Done(_) => "done",

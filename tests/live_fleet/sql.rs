@@ -1,4 +1,4 @@
-//! Statements of the simulated fleet -> SQL.
+//! Translates the simulation's statements into SQL.
 
 use quorate::model::server::Flavor;
 
@@ -7,7 +7,7 @@ use crate::{
     live::REPL_PASSWORD,
 };
 
-/// CHANGE of the default channel.
+/// Returns the statement that points the default channel at `port` on loopback.
 pub fn change(flavor: Flavor, port: u16, auto_position: bool) -> String {
     let auto = if auto_position { ", SOURCE_AUTO_POSITION=1" } else { "" };
     match flavor {
@@ -24,7 +24,7 @@ pub fn change(flavor: Flavor, port: u16, auto_position: bool) -> String {
     }
 }
 
-/// The statement in the dialect of `flavor`.
+/// Returns the SQL for a statement in the dialect of `flavor`.
 pub fn sql(flavor: Flavor, statement: &Statement) -> String {
     let mysql = flavor == Flavor::MySql;
     let switch = |on: bool| if on { "ON" } else { "OFF" };

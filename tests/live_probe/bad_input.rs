@@ -1,4 +1,4 @@
-//! Each thing that can be wrong with an address, an account or a grant, told apart and named.
+//! Checks that each kind of bad address, account or grant is reported as its own error.
 
 use quorate::{
     model::address::Address,
@@ -63,7 +63,7 @@ async fn each_missing_grant_is_named(install: Install) {
 
 async fn a_server_without_the_semi_sync_plugins_is_read(install: Install) {
     if install.flavor == Flavor::MariaDb {
-        return; // built in
+        return; // semi-sync is built into MariaDB
     }
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, ProbeSettings { interval: Duration::from_millis(50), ..slow() });
@@ -91,7 +91,7 @@ async fn names_and_ipv6_addresses_are_dialled(install: Install) {
     }
 }
 
-/// Plug-ins of MariaDB beside its default, `mysql_native_password`.
+/// MariaDB has authentication plugins other than its default, `mysql_native_password`.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ed25519_account_logs_in() {
     let Some(install) = Install::find(Flavor::MariaDb) else { return };
@@ -134,6 +134,7 @@ async fn what_is_no_mysql_port_is_told_apart() {
     let error = read_once(&closed, &account(), 9, true, PATIENCE).await.expect_err("nobody");
     assert!(matches!(error, ReadError::Session(SessionError::Refused)), "{error}");
     let nowhere = Address::new("no-such-host.invalid", 3306);
-    let error = read_once(&nowhere, &account(), 9, true, PATIENCE).await.expect_err("no name");
+    let error =
+        read_once(&nowhere, &account(), 9, true, PATIENCE).await.expect_err("the host name does not resolve");
     assert!(matches!(error, ReadError::Session(SessionError::Unreachable(_))), "{error}");
 }

@@ -1,10 +1,10 @@
-//! What watching costs: a measurement, run by name (`--ignored --nocapture`), asserting nothing about time.
+//! Measures the cost of probing. Run it with `--ignored --nocapture`. It asserts nothing about time.
 
 use std::fs;
 
 use super::*;
 
-/// CPU seconds this process has used, from `/proc/self/stat` (clock ticks of 10 ms).
+/// Returns the CPU seconds that this process has used, from `/proc/self/stat` (in clock ticks of 10 ms).
 fn cpu_s() -> f64 {
     let stat = fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
@@ -57,9 +57,9 @@ mod line {
 
     use super::*;
 
-    on_both_ignored! { the_line_under_a_session }
+    on_both_ignored! { overhead_of_a_session_over_the_driver }
 
-    /// The same round trips over the driver alone and over a session.
+    /// Compares the same round trips through the bare driver and through a `Session`.
     async fn the_line_under_a_session(install: Install) {
         const TRIPS: u32 = 5_000;
         let server = Server::start(&install, 1, &[]).await;
@@ -75,10 +75,10 @@ mod line {
         for _ in 0..TRIPS {
             session.run("SELECT 1", PATIENCE).await.unwrap();
         }
-        let carried = (began.elapsed() / TRIPS, (cpu_s() - cpu) * 1e6 / f64::from(TRIPS));
+        let with_session = (began.elapsed() / TRIPS, (cpu_s() - cpu) * 1e6 / f64::from(TRIPS));
         println!(
             "{}: driver {:?} {:.0} us CPU, session {:?} {:.0} us CPU",
-            install.flavor, direct.0, direct.1, carried.0, carried.1
+            install.flavor, direct.0, direct.1, with_session.0, with_session.1
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What looks at a healthy, a frozen, a full and a dying server bring.
+//! Tests the results of probing a healthy, a frozen, a full and a stopping server.
 
 use mysql_async::prelude::Queryable;
 use quorate::model::facts::Receiver;
@@ -7,12 +7,12 @@ use super::*;
 
 on_both! {
     facts_of_a_pair_are_read,
-    a_frozen_server_is_silent_and_its_late_answer_is_told,
-    an_urgent_look_at_a_frozen_server_ends_at_its_bound,
-    an_urgent_look_at_a_living_server_goes_over_a_new_connection,
-    a_suspected_server_is_met_soon_after_it_thaws,
-    a_full_server_lives,
-    a_shutdown_is_told,
+    a_frozen_server_is_silent_and_its_late_response_is_reported,
+    an_urgent_probe_of_a_frozen_server_ends_at_its_timeout,
+    an_urgent_probe_of_a_healthy_server_uses_a_new_connection,
+    a_suspected_server_is_reached_soon_after_it_thaws,
+    a_server_without_free_connections_counts_as_alive,
+    a_shutdown_is_reported,
     one_session_is_held_and_none_is_left_behind,
 }
 
@@ -22,10 +22,10 @@ async fn facts_of_a_pair_are_read(install: Install) {
     replica.follow(&primary).await;
     primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
     let mut watch = Watch::of(&replica, ProbeSettings { interval: Duration::from_millis(50), ..slow() });
-    let heard = watch
+    let with_heartbeat = watch
         .until("a heartbeat", |event| facts(event).is_some_and(|f| f.channels[0].heartbeats > Some(0)))
         .await;
-    let f = facts(&heard).expect("facts");
+    let f = facts(&with_heartbeat).expect("facts");
     let channel = &f.channels[0];
     assert_eq!((f.identity.flavor, f.identity.server_id), (install.flavor, 2));
     assert_eq!(f.reports_as, Some(replica.address()));
@@ -56,8 +56,8 @@ async fn a_frozen_server_is_silent_and_its_late_answer_is_told(install: Install)
     server.freeze();
     let silent = watch.until("silence", |event| matches!(event.outcome, Outcome::Silent(_))).await;
     assert!(!silent.fresh, "{silent:?}");
-    // A fresh attempt is accepted by the kernel and never greeted.
-    let fresh = watch.until("a fresh silence", |event| event.fresh).await;
+    // The kernel accepts a new connection, but the server never sends a greeting.
+    let fresh = watch.until("a timeout on a new connection", |event| event.fresh).await;
     assert!(matches!(fresh.outcome, Outcome::Silent(_)), "{fresh:?}");
     server.thaw();
     let late = watch.until("an answer", is_answer).await;
@@ -69,24 +69,24 @@ async fn an_urgent_look_at_a_frozen_server_ends_at_its_bound(install: Install) {
     let mut watch = Watch::of(&server, slow());
     watch.until("an answer", is_answer).await;
     server.freeze();
-    let bound = Duration::from_millis(300);
+    let limit = Duration::from_millis(300);
     let began = Instant::now();
-    let seen = watch.handle.urgent(bound).await.expect("an end");
-    assert!(matches!(seen.outcome, Outcome::Silent(_)), "{seen:?}");
-    assert!(began.elapsed() >= bound, "it ended before its bound");
-    // Asked again before the thaw, answered after it.
-    let asked = watch.handle.urgent(PATIENCE);
+    let result = watch.handle.urgent(limit).await.expect("a probe result");
+    assert!(matches!(result.outcome, Outcome::Silent(_)), "{result:?}");
+    assert!(began.elapsed() >= limit, "the probe ended before its timeout");
+    // This probe starts before the thaw and gets its response afterwards.
+    let pending = watch.handle.urgent(PATIENCE);
     server.thaw();
-    assert!(is_answer(&asked.await.expect("an end")));
+    assert!(is_answer(&pending.await.expect("a probe result")));
 }
 
 async fn an_urgent_look_at_a_living_server_goes_over_a_new_connection(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, slow());
     watch.until("an answer", is_answer).await;
-    let seen = watch.handle.urgent(PATIENCE).await.expect("an end");
-    assert!(is_answer(&seen));
-    watch.until("the fresh one", |event| event.fresh && is_answer(event)).await;
+    let result = watch.handle.urgent(PATIENCE).await.expect("a probe result");
+    assert!(is_answer(&result));
+    watch.until("a response on a new connection", |event| event.fresh && is_answer(event)).await;
     watch.handle.inventory_now();
     watch.until("an inventory", |event| facts(event).is_some_and(|f| f.replicas.is_some())).await;
 }
@@ -100,11 +100,12 @@ async fn a_suspected_server_is_met_soon_after_it_thaws(install: Install) {
         assert!(matches!(event.outcome, Outcome::Silent(_)) && event.fresh, "{event:?}");
     }
     server.thaw();
-    let met = watch.until("an answer", is_answer).await;
-    assert!(met.fresh);
-    // Frozen, the kernel accepted at most one attempt at a time: none is left.
-    let own = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate'";
-    server.until("one session", own, |n| n == Some("1")).await;
+    let reached = watch.until("an answer", is_answer).await;
+    assert!(reached.fresh);
+    // The prober makes at most one attempt at a time, so no extra connections have piled up during the
+    // freeze.
+    let session_count = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate'";
+    server.until("one session", session_count, |n| n == Some("1")).await;
 }
 
 async fn a_full_server_lives(install: Install) {
@@ -113,11 +114,12 @@ async fn a_full_server_lives(install: Install) {
     while let Ok(conn) = mysql_async::Conn::new(server.app_opts()).await {
         held.push(conn);
     }
-    // One connection more is kept for accounts with CONNECTION_ADMIN, ours among them.
+    // The server reserves one extra connection for accounts with CONNECTION_ADMIN, such as Quorate's. Take
+    // that one too.
     let began = Instant::now();
     while held.len() < 11 {
         held.extend(server.try_root().await.ok());
-        assert!(began.elapsed() < PATIENCE, "the last connection is not to be had");
+        assert!(began.elapsed() < PATIENCE, "the reserved connection could not be opened");
     }
     let mut watch = Watch::of(&server, slow());
     let event = watch.next().await;
@@ -132,7 +134,7 @@ async fn a_shutdown_is_told(install: Install) {
     watch.until("an answer", is_answer).await;
     let mut admin = server.root().await;
     let _ = admin.query_drop("SHUTDOWN").await;
-    let ended = watch.until("an end", |event| !is_answer(event)).await;
+    let ended = watch.until("a failed probe", |event| !is_answer(event)).await;
     eprintln!("{:?}", ended.outcome);
     assert!(matches!(ended.outcome, Outcome::Closed(_) | Outcome::ShuttingDown(_)), "{ended:?}");
     watch.handle.set(ProbeSettings { interval: Duration::from_millis(50), ..slow() });
@@ -145,8 +147,8 @@ async fn one_session_is_held_and_none_is_left_behind(install: Install) {
     for _ in 0..20 {
         watch.until("an answer", is_answer).await;
     }
-    let own = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate'";
-    assert_eq!(server.value(own).await.as_deref(), Some("1"));
+    let session_count = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate'";
+    assert_eq!(server.value(session_count).await.as_deref(), Some("1"));
     drop(watch);
-    server.until("no session", own, |n| n == Some("0")).await;
+    server.until("no session", session_count, |n| n == Some("0")).await;
 }

@@ -1,6 +1,6 @@
-//! The prober against real servers of both flavours: what each look brings, and in which order.
+//! Runs the prober against real MySQL and MariaDB servers, and checks its results and their order.
 
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so
+#![allow(clippy::unwrap_used)] // tests fail by panicking
 
 #[path = "../live/mod.rs"]
 mod live;
@@ -17,7 +17,7 @@ use quorate::{
 };
 use tokio::{sync::mpsc, time::timeout};
 
-/// Makes a test of each scenario for each flavour.
+/// Generates a MySQL test and a MariaDB test for each listed function.
 macro_rules! on_both {
     ($($name:ident),* $(,)?) => {
         mod mysql {
@@ -31,7 +31,7 @@ macro_rules! on_both {
     };
 }
 
-/// The same for measurements, which are run by name.
+/// Like `on_both!`, but for measurements, which only run with `--ignored`.
 macro_rules! on_both_ignored {
     ($name:ident) => {
         mod mysql {
@@ -62,7 +62,7 @@ async fn scenario<F: Future<Output = ()>>(flavor: Flavor, run: impl FnOnce(Insta
     run(install).await;
 }
 
-/// A prober and what it tells.
+/// A running prober and the channel on which it reports.
 struct Watch {
     handle: ProbeHandle,
     events: mpsc::Receiver<ProbeEvent>,
@@ -82,11 +82,11 @@ impl Watch {
             .expect("the prober runs")
     }
 
-    async fn until(&mut self, what: &str, wished: impl Fn(&ProbeEvent) -> bool) -> ProbeEvent {
+    async fn until(&mut self, what: &str, condition: impl Fn(&ProbeEvent) -> bool) -> ProbeEvent {
         let began = Instant::now();
         loop {
             let event = self.next().await;
-            if wished(&event) {
+            if condition(&event) {
                 return event;
             }
             assert!(began.elapsed() < PATIENCE, "DEADLINE MISSED: {what}: last {event:?}");
@@ -110,7 +110,7 @@ fn is_answer(event: &ProbeEvent) -> bool {
 }
 
 on_both! {
-    the_end_of_an_idle_connection_is_told_at_once,
+    a_closed_idle_connection_is_reported_at_once,
 }
 
 async fn the_end_of_an_idle_connection_is_told_at_once(install: Install) {
@@ -118,11 +118,12 @@ async fn the_end_of_an_idle_connection_is_told_at_once(install: Install) {
     let mut watch = Watch::of(&server, slow());
     let first = watch.next().await;
     assert!(is_answer(&first) && first.fresh, "{first:?}");
-    // The next probe is half a minute away: only the connection itself can tell.
+    // The next probe is 30 s away, so only the closed connection can reveal the crash.
     server.kill();
     let end = watch.next().await;
     assert!(matches!(end.outcome, Outcome::Closed(_)), "{end:?}");
-    // A dying process may still accept and reset, and the kernel may lose a connection that it took as the port closed.
+    // A dying process may still accept and reset a connection, and the kernel may drop one that it accepted
+    // while the port was closing.
     let dialled = watch.until("a new dial", |event| !matches!(event.outcome, Outcome::Closed(_))).await;
     assert!(matches!(dialled.outcome, Outcome::Refused | Outcome::Silent(_)) && dialled.fresh, "{dialled:?}");
 
@@ -131,5 +132,5 @@ async fn the_end_of_an_idle_connection_is_told_at_once(install: Install) {
 
     watch.handle.set(ProbeSettings { mode: Mode::Suspected, ..slow() });
     server.boot().await;
-    watch.until("it is met again", is_answer).await;
+    watch.until("the server responds again", is_answer).await;
 }

@@ -1,4 +1,4 @@
-//! Logins over TLS: whom they trust, and what is said when they may not.
+//! Tests certificate verification for TLS logins, and the errors when it fails.
 
 use std::{fs, path::PathBuf};
 
@@ -13,10 +13,10 @@ use rcgen::{
 use super::*;
 
 on_both! {
-    tls_is_checked_and_each_trouble_is_named,
+    certificates_are_verified_and_each_failure_is_named,
 }
 
-/// A directory with the certificates of one authority.
+/// A CA and a directory with the certificates that it issued.
 struct Authority {
     dir: tempfile::TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -66,12 +66,12 @@ struct Wish {
     host_name: Option<&'static str>,
 }
 
-async fn login(server: &Server, wish: &Wish) -> Result<(), SessionError> {
+async fn login(server: &Server, settings: &Wish) -> Result<(), SessionError> {
     let tls = Tls::Required {
-        ca: Some(wish.ca.clone()),
-        identity: wish.identity.clone(),
-        host_name: wish.host_name.map(str::to_owned),
-        check_name: wish.check_name,
+        ca: Some(settings.ca.clone()),
+        identity: settings.identity.clone(),
+        host_name: settings.host_name.map(str::to_owned),
+        check_name: settings.check_name,
     };
     let account = Account { tls, ..account() };
     match read_once(&server.address(), &account, 9, false, PATIENCE).await {
@@ -85,15 +85,16 @@ async fn login(server: &Server, wish: &Wish) -> Result<(), SessionError> {
     }
 }
 
-/// The certificates that MySQL makes for itself have no names at all.
+/// The certificates that MySQL generates automatically contain no host names.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_certificate_a_mysql_makes_for_itself_is_checked_against_its_authority() {
     let Some(install) = Install::find(Flavor::MySql) else { return };
     let _turn = one_at_a_time().await;
     let server = Server::start(&install, 1, &[]).await;
-    let wish = Wish { ca: server.data().join("ca.pem"), identity: None, check_name: false, host_name: None };
-    login(&server, &wish).await.expect("the authority alone");
-    login(&server, &Wish { check_name: true, ..wish }).await.expect_err("no name fits");
+    let settings =
+        Wish { ca: server.data().join("ca.pem"), identity: None, check_name: false, host_name: None };
+    login(&server, &settings).await.expect("only the CA is checked");
+    login(&server, &Wish { check_name: true, ..settings }).await.expect_err("no host name matches");
 }
 
 async fn start(install: &Install, options: &[String]) -> Server {
@@ -114,7 +115,7 @@ async fn tls_is_checked_and_each_trouble_is_named(install: Install) {
     };
 
     let server = start(&install, &ours.server_options("server")).await;
-    login(&server, &plain()).await.expect("the right authority and name");
+    login(&server, &plain()).await.expect("the CA and the name match");
     is_tls(login(&server, &Wish { ca: theirs.path("ca.pem"), ..plain() }).await, "UnknownIssuer");
     is_tls(
         login(&server, &Wish { host_name: Some("db.example.com"), ..plain() }).await,
@@ -131,9 +132,9 @@ async fn tls_is_checked_and_each_trouble_is_named(install: Install) {
 
     let server = start(&install, &ours.server_options("elsewhere")).await;
     is_tls(login(&server, &plain()).await, "not valid for name");
-    login(&server, &Wish { check_name: false, ..plain() }).await.expect("the authority alone");
-    let wish = Wish { ca: theirs.path("ca.pem"), check_name: false, ..plain() };
-    is_tls(login(&server, &wish).await, "UnknownIssuer");
+    login(&server, &Wish { check_name: false, ..plain() }).await.expect("only the CA is checked");
+    let settings = Wish { ca: theirs.path("ca.pem"), check_name: false, ..plain() };
+    is_tls(login(&server, &settings).await, "UnknownIssuer");
     drop(server);
 
     let server = start(&install, &ours.server_options("expired")).await;

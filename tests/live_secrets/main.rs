@@ -1,15 +1,15 @@
-//! No secret in any log, event, error, snapshot, backup or dry run.
+//! Checks that no secret appears in any log, event, error, snapshot, backup or dry run.
 //!
-//! Passwords are canaries; a real group and real servers do everything that handles one. Then the canaries, and the
-//! private keys of the certificates, are searched for in all that Quorate wrote: logs at the most talkative level, the
-//! output of every command, the data directories, a backup, a restored directory (a snapshot and nothing else), and the
-//! event stream. The same search must find the cluster's alias in each of these places (in logs, which do not name it, a
-//! server's address): a password that went that way would be seen.
+//! The passwords are canary values. A real group and real servers perform every operation that handles a
+//! password. The test then searches for the passwords and the private keys in everything that Quorate wrote:
+//! logs at trace level, the output of every command, the data directories, a backup, a restored directory
+//! (which holds only a snapshot), and the event stream. As a positive control, the same search must find the
+//! cluster's alias in each of these places (in the logs, which do not contain the alias, a server's address).
 //!
-//! Not searched: what the servers themselves write. A server that logs statements logs `CHANGE ... SOURCE_PASSWORD`
-//! as it sees fit (MySQL and MariaDB replace the password in their general log).
+//! The servers' own files are not searched. Whether they log the password of `CHANGE ... SOURCE_PASSWORD` is
+//! up to them (MySQL and MariaDB mask it in their general log).
 
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so
+#![allow(clippy::unwrap_used)] // tests fail by panicking
 
 #[path = "../cli_daemon/certificates.rs"]
 mod certificates;
@@ -38,15 +38,15 @@ use search::Search;
 use serde_json::Value;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
-/// The replication password from the first switchover on: one that must be escaped in SQL.
+/// The replication password that the nodes are configured with. It must be escaped in SQL.
 const ODD: &str = r#"canary-odd-4d1e'; \ " --"#;
 const ODD_LITERAL: &str = r#"'canary-odd-4d1e\'; \\ " --'"#;
-/// A password that the nodes do not have, set on servers to be refused there.
+/// A password that the nodes do not know. Setting it on a server makes their logins fail.
 const OTHER: &str = "canary-other-55aa";
-/// The alias: no secret, and in every place that is searched.
+/// The cluster's alias. It is not secret, and serves as the positive control of the search.
 const ALIAS: &str = "marker-2b9e";
 
-/// A group that logs everything, and all that its clients were shown.
+/// A group that logs at trace level, its servers, and the collected output of all commands.
 struct Stage {
     group: Group,
     servers: Vec<Server>,
@@ -63,7 +63,7 @@ impl Stage {
         for replica in &servers[1..] {
             replica.follow(&servers[0]).await;
         }
-        // Receivers that are connected stay so; whoever connects from now on needs the new one.
+        // Connected replicas stay connected. Every new connection needs the new password.
         servers[0].sql(&format!("ALTER USER 'repl'@'%' IDENTIFIED BY {ODD_LITERAL}")).await;
         for server in &servers {
             let began = std::time::Instant::now();
@@ -87,27 +87,27 @@ impl Stage {
         Self { group, servers, shown: RefCell::default() }
     }
 
-    /// Asks node `n`; remembers all that was shown.
-    fn at(&self, n: usize, words: &[&str]) -> Ran {
-        self.keep(self.group.at(n, words))
+    /// Runs a command against node `n` and collects its output.
+    fn at(&self, n: usize, args: &[&str]) -> Ran {
+        self.keep(self.group.at(n, args))
     }
 
-    fn keep(&self, ran: Ran) -> Ran {
-        self.shown.borrow_mut().extend([ran.out.as_bytes(), ran.err.as_bytes()].concat());
-        ran
+    fn keep(&self, output: Ran) -> Ran {
+        self.shown.borrow_mut().extend([output.out.as_bytes(), output.err.as_bytes()].concat());
+        output
     }
 
-    fn json(&self, n: usize, words: &[&str]) -> Value {
-        let ran = self.at(n, &[words, &["--json"]].concat());
-        assert_eq!(ran.code, 0, "{words:?}: {}", ran.err);
-        serde_json::from_str(&ran.out).unwrap()
+    fn json(&self, n: usize, args: &[&str]) -> Value {
+        let output = self.at(n, &[args, &["--json"]].concat());
+        assert_eq!(output.code, 0, "{args:?}: {}", output.err);
+        serde_json::from_str(&output.out).unwrap()
     }
 
     fn address(&self, n: usize) -> String {
         self.servers[n - 1].address().to_string()
     }
 
-    /// Reads that no test of their own asks for, in text and JSON.
+    /// Runs the read-only commands and dry runs, as text and as JSON, to collect their output.
     fn look_around(&self) {
         for words in [
             &["clusters"][..],
@@ -129,7 +129,7 @@ impl Stage {
     }
 
     fn wait_until_well(&self) {
-        until("all members are well", || {
+        until("all members are healthy", || {
             let tree = self.json(2, &["topology", ALIAS])["tree"].to_string();
             tree.matches("\"status\":\"ok\"").count() == 3
         });
@@ -147,56 +147,56 @@ impl Stage {
     }
 }
 
-/// Refused by a stranger and by the primary; each says so, and nobody takes it for death.
-async fn wrong_passwords(stage: &Stage, install: &Install) {
-    let stranger = Server::start(install, 9, &[]).await;
-    stranger.sql(&format!("ALTER USER 'quorate'@'%' IDENTIFIED BY '{OTHER}'")).await;
-    let ran = stage.at(1, &["discover", &stranger.address().to_string(), "--json"]);
-    let error: Value = serde_json::from_str(&ran.err).unwrap();
-    assert_eq!((ran.code, &error["error"]["reason"]), (1, &"LOGIN_FAILED".into()), "{error}");
+/// Makes an unmanaged server and then the primary reject Quorate's password. Both must be reported as login
+/// failures.
+async fn wrong_passwords(env: &Stage, install: &Install) {
+    let unmanaged = Server::start(install, 9, &[]).await;
+    unmanaged.sql(&format!("ALTER USER 'quorate'@'%' IDENTIFIED BY '{OTHER}'")).await;
+    let output = env.at(1, &["discover", &unmanaged.address().to_string(), "--json"]);
+    let error: Value = serde_json::from_str(&output.err).unwrap();
+    assert_eq!((output.code, &error["error"]["reason"]), (1, &"LOGIN_FAILED".into()), "{error}");
     let text = error["error"]["text"].as_str().unwrap();
-    assert!(text.contains(&stranger.address().to_string()) && text.contains("denied"), "{text}");
-    drop(stranger);
+    assert!(text.contains(&unmanaged.address().to_string()) && text.contains("denied"), "{text}");
+    drop(unmanaged);
 
-    let primary = &stage.servers[0];
+    let primary = &env.servers[0];
     primary.sql(&format!("SET sql_log_bin=0; ALTER USER 'quorate'@'%' IDENTIFIED BY '{OTHER}'")).await;
     primary.kill_sessions_of("quorate").await;
-    until("the failed login is a problem", || {
-        stage.json(1, &["problems"]).to_string().contains("LoginFailed")
-    });
-    stage.look_around();
+    until("the failed login is a problem", || env.json(1, &["problems"]).to_string().contains("LoginFailed"));
+    env.look_around();
     primary.sql(&format!("SET sql_log_bin=0; ALTER USER 'quorate'@'%' IDENTIFIED BY '{PASSWORD}'")).await;
 }
 
-/// A switchover, a failover, and the return of the dead primary: each points servers with the credential.
-async fn change_primaries(stage: &mut Stage) {
-    let to = stage.address(3);
-    // A node that logs this much may be blind for a moment, and then refuses.
-    until("the switchover is done", || stage.at(2, &["switchover", ALIAS, "--to", &to]).code == 0);
-    stage.wait_until_well();
-    stage.servers[2].kill();
-    let failover = stage.wait_for_success(2);
+/// Runs a switchover, a failover and the rejoin of the dead primary. Each sends the replication password to
+/// servers.
+async fn change_primaries(env: &mut Stage) {
+    let to = env.address(3);
+    // A node that logs this much may briefly lack recent probe results, and then refuses the switchover.
+    until("the switchover is done", || env.at(2, &["switchover", ALIAS, "--to", &to]).code == 0);
+    env.wait_until_well();
+    env.servers[2].kill();
+    let failover = env.wait_for_success(2);
     assert_eq!(failover["old_primary"], to.as_str(), "{failover}");
-    stage.look_around();
+    env.look_around();
     let id = failover["id"].to_string();
-    stage.at(1, &["recovery", &id]);
-    stage.at(3, &["recovery", &id, "--json"]);
-    stage.servers[2].boot().await;
-    stage.wait_until_well();
-    stage.at(1, &["ack", &id, "--comment", "seen"]);
-    stage.look_around();
+    env.at(1, &["recovery", &id]);
+    env.at(3, &["recovery", &id, "--json"]);
+    env.servers[2].boot().await;
+    env.wait_until_well();
+    env.at(1, &["ack", &id, "--comment", "seen"]);
+    env.look_around();
 }
 
-/// Statements that hold a password block a switchover, become an errant transaction, and stop an applier. Server 3 is a replica.
-async fn passwords_in_statements(stage: &Stage, flavor: Flavor) {
-    let primary = stage.json(1, &["topology", ALIAS])["primary"].clone();
-    let primary =
-        stage.servers.iter().find(|server| primary == server.address().to_string().as_str()).unwrap();
-    let (replica, address) = (&stage.servers[2], stage.address(3));
-    let shows = |words: &[&str], text: &str| {
-        until(&format!("{words:?} shows {text}"), || {
-            let ran = stage.at(1, &[words, &["--json"]].concat());
-            ran.out.contains(text) || ran.err.contains(text)
+/// Makes statements that contain a password block a switchover, become an errant transaction, and stop an
+/// applier. Server 3 must be a replica.
+async fn passwords_in_statements(env: &Stage, flavor: Flavor) {
+    let primary = env.json(1, &["topology", ALIAS])["primary"].clone();
+    let primary = env.servers.iter().find(|server| primary == server.address().to_string().as_str()).unwrap();
+    let (replica, address) = (&env.servers[2], env.address(3));
+    let shows = |args: &[&str], text: &str| {
+        until(&format!("{args:?} shows {text}"), || {
+            let output = env.at(1, &[args, &["--json"]].concat());
+            output.out.contains(text) || output.err.contains(text)
         });
     };
     let mut client = primary.app().await;
@@ -224,26 +224,26 @@ async fn passwords_in_statements(stage: &Stage, flavor: Flavor) {
     primary.sql(&create_user(9)).await;
     shows(&["problems"], "1396");
     for command in ["topology", "plan"] {
-        stage.at(1, &[command, ALIAS, "--json"]);
+        env.at(1, &[command, ALIAS, "--json"]);
     }
 }
 
-/// The stream as it comes over the wire, from the beginning to an acknowledgement.
-async fn event_stream(stage: &Stage) -> Vec<u8> {
+/// Returns the event stream up to the first acknowledgement, both encoded and in its Debug form.
+async fn event_stream(env: &Stage) -> Vec<u8> {
     use prost::Message;
-    let read = |file: &str| fs::read(stage.group.folder.path().join(file)).unwrap();
+    let read = |file: &str| fs::read(env.group.folder.path().join(file)).unwrap();
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(read("ca.pem")))
         .identity(Identity::from_pem(read("anna.pem"), read("anna.key")))
         .domain_name("localhost");
-    let endpoint = format!("https://127.0.0.1:{}", stage.group.nodes[2].client_port);
+    let endpoint = format!("https://127.0.0.1:{}", env.group.nodes[2].client_port);
     let channel = Endpoint::from_shared(endpoint).unwrap().tls_config(tls).unwrap().connect_lazy();
     let request = pb::WatchEventsRequest::default();
     let mut stream = EventsClient::new(channel).watch_events(request).await.unwrap().into_inner();
     let mut bytes = Vec::new();
     loop {
         let next = tokio::time::timeout(live::PATIENCE, stream.message()).await.expect("an event in time");
-        let batch = next.unwrap().expect("no end");
+        let batch = next.unwrap().expect("the stream stays open");
         bytes.extend(batch.encode_to_vec());
         bytes.extend(format!("{batch:?}").into_bytes());
         if batch.events.iter().any(|event| event.kind == "acknowledged") {
@@ -252,17 +252,18 @@ async fn event_stream(stage: &Stage) -> Vec<u8> {
     }
 }
 
-/// A backup, and the data directory that a restore makes of it: one snapshot.
-fn backup(stage: &mut Stage) -> (Vec<u8>, PathBuf) {
-    let file = stage.group.folder.path().join("backup");
-    until("a backup is taken", || stage.at(1, &["nodes", "backup", file.to_str().unwrap()]).code == 0);
-    let fresh = node::Node::new(9, stage.group.folder.path(), "plaintext = true");
-    let ran = quorate(&["nodes", "restore", "--config", &fresh.config(), file.to_str().unwrap()]);
-    assert_eq!(stage.keep(ran).code, 0);
+/// Takes a backup and restores it. Returns the backup and the restored data directory, which holds one
+/// snapshot.
+fn backup(env: &mut Stage) -> (Vec<u8>, PathBuf) {
+    let file = env.group.folder.path().join("backup");
+    until("a backup is taken", || env.at(1, &["nodes", "backup", file.to_str().unwrap()]).code == 0);
+    let fresh = node::Node::new(9, env.group.folder.path(), "plaintext = true");
+    let output = quorate(&["nodes", "restore", "--config", &fresh.config(), file.to_str().unwrap()]);
+    assert_eq!(env.keep(output).code, 0);
     (fs::read(file).unwrap(), fresh.folder.join("data"))
 }
 
-/// Every byte of every file below a folder.
+/// Returns the contents of all files below a folder.
 fn bytes_below(folder: &Path) -> Vec<u8> {
     let mut all = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -276,8 +277,8 @@ fn bytes_below(folder: &Path) -> Vec<u8> {
     all
 }
 
-/// Passwords, also cut off at either end, and the nodes' private keys.
-fn secrets(stage: &Stage) -> Search {
+/// Returns a search for the passwords' common prefix, the rest of each password, and the nodes' private keys.
+fn secrets(env: &Stage) -> Search {
     let mut secrets = vec![("a password's beginning", b"canary-".to_vec())];
     for (name, password) in [
         ("the servers' password", PASSWORD),
@@ -287,13 +288,13 @@ fn secrets(stage: &Stage) -> Search {
     ] {
         secrets.push((name, password.as_bytes()["canary-".len()..].to_vec()));
     }
-    for node in &stage.group.nodes {
+    for node in &env.group.nodes {
         for file in ["node.key", "server.key"] {
             let pem = fs::read_to_string(node.folder.join(file)).unwrap();
             let body: Vec<&str> = pem.lines().filter(|line| !line.starts_with("-----")).collect();
             let der = base64(&body.concat());
-            // RFC 5208 and 5915: the private number of a P-256 key stands here.
-            assert_eq!(der[34..36], [4, 32], "{file} has another form than this test knows");
+            // RFC 5208 and RFC 5915 place the private scalar of a P-256 key at this offset.
+            assert_eq!(der[34..36], [4, 32], "{file} has an unexpected key format");
             secrets.push((file, der[36..68].to_vec()));
         }
     }
@@ -315,32 +316,32 @@ fn base64(text: &str) -> Vec<u8> {
 }
 
 async fn no_secret_is_shown(flavor: Flavor) {
-    let _turn = one_at_a_time().await;
+    let _guard = one_at_a_time().await;
     let Some(install) = Install::find(flavor) else { return };
-    let mut stage = Stage::of(&install).await;
-    stage.at(1, &["discover", &stage.address(2), "--alias", ALIAS, "--dry-run"]);
-    stage.json(2, &["discover", &stage.address(2), "--alias", ALIAS]);
-    stage.wait_until_well();
-    stage.look_around();
-    wrong_passwords(&stage, &install).await;
-    stage.wait_until_well();
-    change_primaries(&mut stage).await;
-    passwords_in_statements(&stage, flavor).await;
+    let mut env = Stage::of(&install).await;
+    env.at(1, &["discover", &env.address(2), "--alias", ALIAS, "--dry-run"]);
+    env.json(2, &["discover", &env.address(2), "--alias", ALIAS]);
+    env.wait_until_well();
+    env.look_around();
+    wrong_passwords(&env, &install).await;
+    env.wait_until_well();
+    change_primaries(&mut env).await;
+    passwords_in_statements(&env, flavor).await;
 
-    let mut places = vec![("the event stream".to_owned(), event_stream(&stage).await)];
-    let (backup, restored) = backup(&mut stage);
+    let mut places = vec![("the event stream".to_owned(), event_stream(&env).await)];
+    let (backup, restored) = backup(&mut env);
     places.push(("the backup".into(), backup));
     places.push(("a restored directory".into(), bytes_below(&restored)));
-    places.push(("the output of commands".into(), stage.shown.take()));
-    for node in &mut stage.group.nodes {
+    places.push(("the output of commands".into(), env.shown.take()));
+    for node in &mut env.group.nodes {
         node.terminate();
         places.push((format!("the data of node {}", node.id), bytes_below(&node.folder.join("data"))));
         let log = fs::read(node.folder.join("log")).unwrap();
-        assert!(log.windows(5).any(|word| word == b"TRACE"), "the log tells all");
+        assert!(log.windows(5).any(|word| word == b"TRACE"), "the node logs at trace level");
         places.push((format!("the log of node {}", node.id), log));
     }
-    let secrets = secrets(&stage);
-    let address = stage.address(3);
+    let secrets = secrets(&env);
+    let address = env.address(3);
     for (place, bytes) in &places {
         let marker = if place.starts_with("the log") { address.as_bytes() } else { ALIAS.as_bytes() };
         let seen = Search::of([("marker", marker)]).find(bytes);

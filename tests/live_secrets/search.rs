@@ -1,20 +1,22 @@
-//! Finds secrets in bytes, however a log or a file may have spelled them.
+//! Finds secrets in bytes, in any encoding that a log or a file may use.
 
-/// Things that must not be shown (or, to prove that the search finds, one that is).
+/// A set of byte strings to search for.
 pub struct Search {
-    /// Name and one spelling of each.
+    /// Each secret's name with one of its encodings.
     words: Vec<(String, Vec<u8>)>,
-    /// By their first two bytes: which words may begin there. One pass over hundreds of megabytes finds all.
+    /// Indexes of the patterns, keyed by their first two bytes, so that a single pass over hundreds of
+    /// megabytes finds all.
     starts: Vec<Vec<u16>>,
 }
 
 impl Search {
-    /// Each as text, in hexadecimal, as a list of bytes like `99, 97`, and in base64 at any alignment.
+    /// Builds a search for each secret as text, in hexadecimal, as a byte list like `99, 97`, and in base64
+    /// at any alignment.
     pub fn of<'a>(secrets: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Self {
         let mut search = Self { words: Vec::new(), starts: vec![Vec::new(); 1 << 16] };
         for (name, secret) in secrets {
             for word in spellings(secret) {
-                assert!(word.len() >= 6, "{name} is too short to be told from chance");
+                assert!(word.len() >= 6, "{name} is so short that it could match by chance");
                 let number = u16::try_from(search.words.len()).unwrap();
                 search.starts[start(&word)].push(number);
                 search.words.push((name.to_owned(), word));
@@ -23,7 +25,7 @@ impl Search {
         search
     }
 
-    /// The first that stands in `bytes`, with a little of what is around it.
+    /// Describes the first match in `bytes`, with some surrounding text.
     pub fn find(&self, bytes: &[u8]) -> Option<String> {
         for (at, pair) in bytes.windows(2).enumerate() {
             for number in &self.starts[start(pair)] {
@@ -51,7 +53,7 @@ fn spellings(secret: &[u8]) -> Vec<Vec<u8>> {
     all
 }
 
-/// The characters of base64 that `secret` alone determines when `shift` bytes stand before it.
+/// Returns the base64 characters that depend only on `secret` when `shift` bytes precede it.
 fn base64_inner(secret: &[u8], shift: usize) -> Vec<u8> {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let padded: Vec<u8> = vec![0; shift].into_iter().chain(secret.iter().copied()).collect();

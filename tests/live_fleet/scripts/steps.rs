@@ -1,4 +1,5 @@
-//! Each action of the executor: how it ends and what is so afterwards, the real executor against its recipe.
+//! Scripts for each executor action. They compare the outcome and the resulting state of the real executor
+//! with those of its simulated counterpart (`recipe`).
 
 use super::{BOTH, MARIADB, replication::with_unapplied};
 use crate::{
@@ -10,14 +11,14 @@ use quorate::{
     model::{facts::Receiver, server::Flavor},
 };
 
-/// Long enough for every step that can end.
+/// A timeout that is long enough for every step that can finish.
 const LONG_MS: u64 = 30_000;
 
 fn step(server: usize, deed: Deed) -> Line {
     Line::Step(server, deed, LONG_MS)
 }
 
-/// Server 2 follows server 1 and has its first row.
+/// Returns lines after which server 2 replicates from server 1 and has its first row.
 fn pair() -> Vec<Line> {
     vec![
         Line::Fault(2, Fault::Follow(1)),
@@ -65,7 +66,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a step is refused by a server that is somebody else",
+            name: "a step is refused if the server has another identity",
             flavors: BOTH,
             servers: 2,
             lines: |_| vec![step(1, Deed::ReadFactsOf(2)), step(1, Deed::ReadFacts)],
@@ -88,7 +89,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "revocation, drain and detach with relay log unapplied",
+            name: "stopping the receiver, catching up and detaching with unapplied relay log",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -147,7 +148,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a drain that does not end in time, and one that an error ends",
+            name: "catching up times out, or fails on an applier error",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -171,7 +172,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a replica is pointed elsewhere, its relay log first",
+            name: "a replica applies its relay log when it is pointed at another source",
             flavors: BOTH,
             servers: 3,
             lines: |_| {
@@ -186,7 +187,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a replica whose applier stops again is not pointed, and its receiver runs on",
+            name: "a replica whose applier stops again is not pointed, and its receiver keeps running",
             flavors: MARIADB,
             servers: 2,
             lines: |_| {
@@ -235,7 +236,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a fence cuts waiting commits off without an acknowledgement",
+            name: "a fence disconnects waiting commits without acknowledging them",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -256,7 +257,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a fence kills what blocks it, a polite switch does not",
+            name: "a fence kills its blockers, but MakeReadOnly does not",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -274,7 +275,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "a proof cannot be written on a fenced server",
+            name: "the test write fails on a fenced server",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -294,7 +295,8 @@ pub fn scripts() -> Vec<Script> {
                     Line::Hears("open"),
                     Line::Sends("busy", vec![Statement::Sleep(20_000)]),
                     Line::Until(1, Fact::Busy(1)),
-                    // Past the second that ages are told by, and past the 100 ms for which InnoDB keeps a list.
+                    // Statement ages are reported in whole seconds, and InnoDB caches its transaction list
+                    // for 100 ms.
                     Line::Fault(1, Fault::Rest(1_500)),
                     step(1, Deed::ListBlockers(300)),
                     Line::Fault(1, Fault::Rest(300)),
@@ -307,7 +309,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "whoever stops a receiver ends the executor sessions of others there",
+            name: "stopping a receiver kills the executor sessions of other nodes",
             flavors: BOTH,
             servers: 2,
             lines: |_| {
@@ -316,7 +318,7 @@ pub fn scripts() -> Vec<Script> {
                     step(2, Deed::StopReceiver),
                     step(2, Deed::StopReceiver),
                     Line::OtherStep(2, Deed::ReadFacts, LONG_MS),
-                    // Not again in one term over one session.
+                    // They are killed only once per term and session.
                     step(2, Deed::StopReceiver),
                     Line::NewExecutor,
                     step(2, Deed::StopReceiver),
@@ -325,7 +327,7 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
-            name: "earlier executor sessions are ended",
+            name: "earlier executor sessions are killed",
             flavors: BOTH,
             servers: 1,
             lines: |_| {
@@ -372,7 +374,7 @@ pub fn scripts() -> Vec<Script> {
         },
     });
     all.push(Script {
-        name: "MariaDB cannot wait for two",
+        name: "MariaDB cannot wait for two acknowledgements",
         flavors: &[Flavor::MariaDb],
         servers: 1,
         lines: |_| vec![step(1, Deed::EnableSemiSync(2))],
