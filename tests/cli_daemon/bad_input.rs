@@ -1,4 +1,5 @@
-//! Bad input to the real program: it says what is wrong, where, and what to do, and has done nothing.
+//! Checks that the real binary rejects bad input without changing anything, and says what is wrong, where,
+//! and what to do.
 
 use std::fs;
 
@@ -9,33 +10,37 @@ use crate::{
     node::{Group, Node, free_port, quorate, until},
 };
 
-/// `quorate serve` ends with 1, in these words, and has not touched a data directory.
-fn does_not_start(node: &Node, words: &[&str]) {
+/// Asserts that `quorate serve` exits with 1, prints all `fragments`, and creates no data directory.
+fn does_not_start(node: &Node, fragments_or_args: &[&str]) {
     let ran = quorate(&["serve", "--config", &node.config()]);
     assert_eq!(ran.code, 1, "{}{}", ran.out, ran.err);
-    for word in words {
+    for word in fragments_or_args {
         assert!(ran.err.contains(word), "{}\nlacks {word}", ran.err);
     }
-    assert!(!node.folder.join("data").exists(), "nothing half done");
+    assert!(!node.folder.join("data").exists(), "a failed start must not create the data directory");
 }
 
 #[test]
 fn a_wrong_file_stops_the_start() {
     let folder = tempfile::tempdir().unwrap();
-    for (from, to, says) in [
-        ("group = ", "gruop = ", &["quorate.toml:2: there is no key `gruop`", "did you mean `group`?"][..]),
+    for (from, to, expected) in [
+        ("group = ", "gruop = ", &["quorate.toml:2: unknown key `gruop`", "did you mean `group`?"][..]),
         ("node_id = 1", "node_id = \"one\"", &["quorate.toml:1: `node_id` must be a whole number"]),
-        ("data_dir", "silence_ms = \"1.2s\"\ndata_dir", &["it is policy", "quorate policy set silence_ms="]),
+        (
+            "data_dir",
+            "silence_ms = \"1.2s\"\ndata_dir",
+            &["this is a policy key", "quorate policy set silence_ms="],
+        ),
         ("servers.password", "no-such-file", &["`servers.password_file`", "no-such-file", "cannot be read"]),
     ] {
         let node = Node::new(1, folder.path(), "plaintext = true");
         let text = fs::read_to_string(node.config()).unwrap();
         assert!(text.contains(from), "{from}");
         fs::write(node.config(), text.replacen(from, to, 1)).unwrap();
-        does_not_start(&node, says);
+        does_not_start(&node, expected);
     }
-    let ran = quorate(&["serve", "--config", "/no/such/quorate.toml"]);
-    assert!(ran.code == 1 && ran.err.contains("/no/such/quorate.toml"), "{}", ran.err);
+    let output = quorate(&["serve", "--config", "/no/such/quorate.toml"]);
+    assert!(output.code == 1 && output.err.contains("/no/such/quorate.toml"), "{}", output.err);
 }
 
 #[test]
@@ -45,10 +50,7 @@ fn a_wrong_certificate_stops_the_start() {
     let body = of_node(1, folder.path(), &nodes, &clients);
     let node = Node::new(1, folder.path(), &body);
     leaf(&node.folder, "node", &["node-1.demo.quorate"], &theirs);
-    does_not_start(
-        &node,
-        &["`tls.node_cert`", "node.pem", "does not come from the authority in `tls.node_ca`"],
-    );
+    does_not_start(&node, &["`tls.node_cert`", "node.pem", "was not issued by the CA in `tls.node_ca`"]);
 
     let mut params = CertificateParams::new(vec!["node-1.demo.quorate".to_owned()]).unwrap();
     params.not_before = date_time_ymd(2020, 1, 1);
@@ -59,7 +61,7 @@ fn a_wrong_certificate_stops_the_start() {
     does_not_start(&node, &["`tls.node_cert`", "node.pem", "expired"]);
 }
 
-/// What a person sees whose own certificate, or whose idea of the authority, is wrong.
+/// Covers a client certificate from the wrong CA, a wrong `--tls-ca`, and a client without TLS.
 #[test]
 fn a_client_with_a_wrong_certificate_is_told_so() {
     let (nodes, clients, theirs) = (authority("nodes"), authority("clients"), authority("theirs"));
@@ -71,21 +73,21 @@ fn a_client_with_a_wrong_certificate_is_told_so() {
     leaf(&folder, "stranger", &["anna"], &theirs);
     group.client = of_client(&folder, "anna");
     group.init();
-    until("a good one is let in", || group.at(1, &["clusters"]).code == 0);
+    until("a client with a valid certificate is accepted", || group.at(1, &["clusters"]).code == 0);
     let endpoint = format!("127.0.0.1:{}", group.nodes[0].client_port);
 
     group.client = of_client(&folder, "stranger");
-    let ran = group.at(1, &["clusters"]);
-    assert!(ran.code == 3 && ran.err.contains(&endpoint), "{}", ran.err);
-    assert!(ran.err.contains("certificate"), "{}", ran.err);
+    let output = group.at(1, &["clusters"]);
+    assert!(output.code == 3 && output.err.contains(&endpoint), "{}", output.err);
+    assert!(output.err.contains("certificate"), "{}", output.err);
     fs::write(folder.join("ca.pem"), theirs.pem()).unwrap();
     group.client = of_client(&folder, "anna");
-    let ran = group.at(1, &["clusters"]);
-    assert!(ran.code == 3 && ran.err.contains(&endpoint), "{}", ran.err);
-    assert!(ran.err.contains("certificate"), "{}", ran.err);
+    let output = group.at(1, &["clusters"]);
+    assert!(output.code == 3 && output.err.contains(&endpoint), "{}", output.err);
+    assert!(output.err.contains("certificate"), "{}", output.err);
     group.client = vec![];
-    let ran = group.at(1, &["clusters"]);
-    assert!(ran.code == 3 && ran.err.contains("--tls-ca"), "without TLS: {}", ran.err);
+    let output = group.at(1, &["clusters"]);
+    assert!(output.code == 3 && output.err.contains("--tls-ca"), "without TLS: {}", output.err);
 }
 
 #[test]
@@ -94,7 +96,7 @@ fn wrong_words_and_units_change_nothing() {
     group.init();
     group.wait_for_leader();
     let before = group.json(1, &["policy", "get"]);
-    for (words, code, says) in [
+    for (fragments_or_args, code, expected) in [
         (&["policy", "set", "silense_ms=1200"][..], 1, "did you mean silence_ms?"),
         (&["policy", "set", "silence_ms=5parsecs"], 2, "`5parsecs` has an unsupported unit"),
         (&["policy", "set", "silence_ms=1"], 1, "it must be at least 500"),
@@ -104,30 +106,30 @@ fn wrong_words_and_units_change_nothing() {
         (&["topology", "orders"], 1, "no cluster `orders`"),
         (&["clustres"], 2, "clusters"),
     ] {
-        let ran = group.at(1, words);
-        assert_eq!(ran.code, code, "{words:?}: {}{}", ran.out, ran.err);
-        assert!(ran.err.contains(says), "{words:?}: {}\nlacks {says}", ran.err);
+        let output = group.at(1, fragments_or_args);
+        assert_eq!(output.code, code, "{fragments_or_args:?}: {}{}", output.out, output.err);
+        assert!(output.err.contains(expected), "{fragments_or_args:?}: {}\nlacks {expected}", output.err);
     }
     assert_eq!(group.json(1, &["policy", "get"]), before);
 }
 
 #[test]
 fn nobody_there_is_no_leader_and_is_told_apart() {
-    let nobody = format!("127.0.0.1:{}", free_port());
-    let ran = quorate(&["--endpoint", &nobody, "clusters"]);
-    assert!(ran.code == 3 && ran.err.contains(&nobody), "{}", ran.err);
+    let closed_port = format!("127.0.0.1:{}", free_port());
+    let output = quorate(&["--endpoint", &closed_port, "clusters"]);
+    assert!(output.code == 3 && output.err.contains(&closed_port), "{}", output.err);
     let mut group = Group::of(3, None);
     group.init();
     group.wait_for_leader();
     for node in &mut group.nodes[1..] {
         node.kill();
     }
-    let mut ran = group.at(1, &["policy", "set", "lag_s=20"]);
-    until("node 1 knows that it is alone", || {
-        ran = group.at(1, &["policy", "set", "lag_s=20", "--timeout", "5s"]);
-        ran.code == 4
+    let mut output = group.at(1, &["policy", "set", "lag_s=20"]);
+    until("node 1 reports that it has no quorum", || {
+        output = group.at(1, &["policy", "set", "lag_s=20", "--timeout", "5s"]);
+        output.code == 4
     });
-    assert!(ran.err.contains("majority") || ran.err.contains("no leader"), "{}", ran.err);
+    assert!(output.err.contains("majority") || output.err.contains("no leader"), "{}", output.err);
     let again = group.at(1, &group.init_words());
     assert!(again.code == 1 && again.err.contains("already"), "a second init: {}", again.err);
 }

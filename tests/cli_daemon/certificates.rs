@@ -1,4 +1,4 @@
-//! Certificates of a group: one authority for the nodes, one for the clients.
+//! Creates test certificates. A group uses one CA for its nodes and another for its clients.
 
 use std::{fs, path::Path};
 
@@ -21,7 +21,8 @@ pub fn leaf(folder: &Path, file: &str, names: &[&str], by: &Authority) {
     fs::write(folder.join(format!("{file}.key")), key.serialize_pem()).unwrap();
 }
 
-/// Writes the certificates of both ports of node `id` below `folder`; the body of its section `[tls]`.
+/// Writes the certificates for both ports of node `id` below `folder`, and returns the body of its `[tls]`
+/// section.
 pub fn of_node(id: usize, folder: &Path, nodes: &Authority, clients: &Authority) -> String {
     let own = folder.join(format!("node{id}"));
     fs::create_dir_all(&own).unwrap();
@@ -34,13 +35,14 @@ pub fn of_node(id: usize, folder: &Path, nodes: &Authority, clients: &Authority)
         .to_owned()
 }
 
-/// What a client says that trusts `FOLDER/ca.pem` and shows the certificate of `who` in `folder`, or none.
-pub fn of_client(folder: &Path, who: &str) -> Vec<String> {
+/// Returns the CLI flags that trust `FOLDER/ca.pem` and present the certificate of `user`, or none if `user`
+/// is empty.
+pub fn of_client(folder: &Path, user: &str) -> Vec<String> {
     let path = |file: &str| folder.join(file).to_str().unwrap().to_owned();
-    let mut words = vec!["--tls-ca".to_owned(), path("ca.pem")];
-    if !who.is_empty() {
-        words.extend(["--tls-cert".into(), path(&format!("{who}.pem"))]);
-        words.extend(["--tls-key".into(), path(&format!("{who}.key"))]);
+    let mut args = vec!["--tls-ca".to_owned(), path("ca.pem")];
+    if !user.is_empty() {
+        args.extend(["--tls-cert".into(), path(&format!("{user}.pem"))]);
+        args.extend(["--tls-key".into(), path(&format!("{user}.key"))]);
     }
-    words
+    args
 }

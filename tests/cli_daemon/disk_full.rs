@@ -1,4 +1,5 @@
-//! A disk that is full, or fills up under a running node: a real file system of a few megabytes.
+//! Tests a disk that is full at startup or fills up under a running node, using a real file system of a few
+//! megabytes.
 
 use std::{
     cell::RefCell,
@@ -12,11 +13,12 @@ use rustix::process::geteuid;
 
 use crate::node::{Group, Node, quorate, until};
 
-/// A file system in memory; unmounted with its value.
+/// A tmpfs mount, which is unmounted on drop.
 struct Disk(PathBuf);
 
 impl Disk {
-    /// `None` without root, and says so.
+    /// Mounts a tmpfs. If that is not possible, for example without root, prints a "skipped" line and returns
+    /// `None`.
     fn mount(at: &Path, mebibytes: u64) -> Option<Self> {
         if !geteuid().is_root() {
             eprintln!("skipped: a full disk needs root (to mount a small file system)");
@@ -76,10 +78,10 @@ fn a_node_does_not_start_without_room() {
     for word in [data.to_str().unwrap(), "bytes free", "at least 67108864", "free some space"] {
         assert!(ran.err.contains(word), "{} lacks {word}", ran.err);
     }
-    assert_eq!(fs::read_dir(&data).unwrap().count(), 0, "nothing half done");
+    assert_eq!(fs::read_dir(&data).unwrap().count(), 0, "a failed start must leave the data directory empty");
 }
 
-/// Three nodes, node 1 of which lives on a small disk and leads.
+/// Starts three nodes. Node 1 has its data on a small disk and is the leader.
 fn on_a_small_disk() -> Option<(Group, Disk)> {
     let disk = RefCell::default();
     let group = Group::prepared(3, None, |node| {
@@ -94,7 +96,7 @@ fn on_a_small_disk() -> Option<(Group, Disk)> {
 }
 
 fn lead(group: &Group, n: usize) {
-    until("the office is handed over", || {
+    until("the leadership is transferred", || {
         group.at(2, &["nodes", "transfer-leader", &n.to_string()]);
         group.leader() == Some(n)
     });
@@ -104,9 +106,11 @@ fn lead(group: &Group, n: usize) {
 fn a_leader_whose_disk_fills_up_hands_over_first() {
     let Some((group, disk)) = on_a_small_disk() else { return };
     disk.fill(24 << 20);
-    until("another leads", || group.leader().is_some_and(|leader| leader != 1));
-    until("a change is taken", || group.at(1, &["policy", "set", "lag_s=31"]).code == 0);
-    until("it says why", || group.nodes[0].log().contains("free space at the data directory"));
+    until("another node is the leader", || group.leader().is_some_and(|leader| leader != 1));
+    until("a change is accepted", || group.at(1, &["policy", "set", "lag_s=31"]).code == 0);
+    until("the old leader logs the reason", || {
+        group.nodes[0].log().contains("free space in the data directory")
+    });
     disk.empty();
     lead(&group, 1);
 }
@@ -114,11 +118,11 @@ fn a_leader_whose_disk_fills_up_hands_over_first() {
 #[test]
 fn a_node_whose_disk_is_full_stops_and_nothing_acknowledged_is_lost() {
     let Some((mut group, disk)) = on_a_small_disk() else { return };
-    // At once: there is no time to hand over.
+    // Fill the disk completely, so that the leader has no time to hand over.
     disk.fill(0);
     let mut acknowledged = 0;
     let mut written = 10;
-    until("node 1 stops, and the others go on", || {
+    until("node 1 stops, and the others keep working", || {
         written += 1;
         if group.at(2, &["policy", "set", &format!("lag_s={written}")]).code == 0 {
             acknowledged = written;
@@ -129,7 +133,7 @@ fn a_node_whose_disk_is_full_stops_and_nothing_acknowledged_is_lost() {
     let last = log.lines().last().unwrap_or_default();
     assert_eq!(group.nodes[0].ended(), Some(1), "{log}");
     for word in ["data", "space"] {
-        assert!(last.contains(word), "the last words lack {word}: {last}");
+        assert!(last.contains(word), "the last log line lacks {word}: {last}");
     }
     let refused = quorate(&["serve", "--config", &group.nodes[0].config()]);
     assert!(refused.code == 1 && refused.err.contains("free some space"), "{}", refused.err);
@@ -140,7 +144,7 @@ fn a_node_whose_disk_is_full_stops_and_nothing_acknowledged_is_lost() {
     crate::node::require_eventually("node 1 has what was acknowledged", || {
         value(&group).contains(&acknowledged.to_string())
     });
-    // Its own copy counts again.
+    // With node 2 down, a quorum needs node 1 again.
     group.nodes[1].kill();
-    until("nodes 1 and 3 go on", || group.at(3, &["policy", "set", "lag_s=9"]).code == 0);
+    until("nodes 1 and 3 accept a change", || group.at(3, &["policy", "set", "lag_s=9"]).code == 0);
 }

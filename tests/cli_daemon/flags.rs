@@ -1,4 +1,4 @@
-//! A flag or a key is honoured or refused, never ignored.
+//! Checks that every flag and configuration key is either honoured or refused, and never ignored.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Somebody accepts connections and says nothing: a frozen node, or the kernel of a machine whose process hangs.
+//! Tests the CLI against an endpoint that accepts connections but never responds, like a frozen node.
 
 use std::{
     net::TcpListener,
@@ -10,34 +10,36 @@ use crate::{
     node::{Group, quorate},
 };
 
-/// What `--timeout` promises, and some time to start a process on a busy machine.
+/// The value of `--timeout`, plus some time to start a process on a busy machine.
 const SOON: Duration = Duration::from_secs(8);
 
-fn ask(words: &[&str], of_client: &[String]) -> (i32, Duration, String) {
-    let mut all: Vec<&str> = of_client.iter().map(String::as_str).collect();
-    all.extend(words);
+fn ask(args: &[&str], tls_args: &[String]) -> (i32, Duration, String) {
+    let mut all: Vec<&str> = tls_args.iter().map(String::as_str).collect();
+    all.extend(args);
     let began = Instant::now();
-    let ran = quorate(&all);
-    (ran.code, began.elapsed(), ran.out + &ran.err)
+    let output = quorate(&all);
+    (output.code, began.elapsed(), output.out + &output.err)
 }
 
 #[test]
 fn the_command_line_keeps_its_timeout_and_goes_on_to_the_next_node() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let hangs = silent.local_addr().unwrap().to_string();
+    let silent_endpoint = silent.local_addr().unwrap().to_string();
     let folder = tempfile::tempdir().unwrap();
     let clients = authority("clients");
     std::fs::write(folder.path().join("ca.pem"), clients.pem()).unwrap();
     leaf(folder.path(), "anna", &["anna"], &clients);
-    for with in [vec![], of_client(folder.path(), "anna")] {
-        let (code, took, said) = ask(&["--endpoint", &hangs, "--timeout", "2s", "nodes", "status"], &with);
-        assert_eq!(code, 3, "{said}");
-        assert!(took < SOON, "{took:?}, TLS {}: {said}", !with.is_empty());
+    for tls_args in [vec![], of_client(folder.path(), "anna")] {
+        let (code, took, output) =
+            ask(&["--endpoint", &silent_endpoint, "--timeout", "2s", "nodes", "status"], &tls_args);
+        assert_eq!(code, 3, "{output}");
+        assert!(took < SOON, "{took:?}, TLS {}: {output}", !tls_args.is_empty());
     }
     let group = Group::of(1, None);
-    let lives = format!("127.0.0.1:{}", group.nodes[0].client_port);
-    let words = ["--endpoint", &hangs, "--endpoint", &lives, "--timeout", "6s", "nodes", "status"];
-    let (code, took, said) = ask(&words, &[]);
-    assert_eq!(code, 0, "{took:?}: {said}");
-    assert!(said.contains("belongs to no group yet"), "{said}");
+    let live_endpoint = format!("127.0.0.1:{}", group.nodes[0].client_port);
+    let args =
+        ["--endpoint", &silent_endpoint, "--endpoint", &live_endpoint, "--timeout", "6s", "nodes", "status"];
+    let (code, took, output) = ask(&args, &[]);
+    assert_eq!(code, 0, "{took:?}: {output}");
+    assert!(output.contains("is not initialised"), "{output}");
 }

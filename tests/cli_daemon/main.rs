@@ -1,6 +1,6 @@
-//! The real daemon, without servers to watch: groups are made, answer on any node, survive restarts, are rescued; and
-//! what cannot start says why.
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
+//! Runs the real daemon without any database servers. The tests cover creating a group, requests to any node,
+//! restarts, disaster recovery, and the errors of a failed start.
+#![allow(clippy::unwrap_used)] // tests fail by panicking
 
 mod bad_input;
 mod certificates;
@@ -25,29 +25,29 @@ fn a_group_is_made_once_and_any_node_answers() {
     let group = Group::of(3, None);
     let before = group.at(1, &["clusters"]);
     assert_eq!(before.code, 4, "{}", before.err);
-    assert!(before.err.contains("belongs to no group yet"), "{}", before.err);
+    assert!(before.err.contains("is not in a group yet"), "{}", before.err);
     let status = group.at(1, &["nodes", "status"]);
-    assert!(status.out.contains("belongs to no group yet"), "{} {}", status.out, status.err);
+    assert!(status.out.contains("is not initialised"), "{} {}", status.out, status.err);
 
-    let made = group.init();
+    let created = group.init();
     assert_eq!(
         group.json(1, &["nodes", "status"])["feature_level"],
         FEATURE_LEVEL,
         "as soon as `init` returns"
     );
-    assert_eq!((made["group"].as_str(), made["nodes"].as_array().unwrap().len()), (Some("demo"), 3));
+    assert_eq!((created["group"].as_str(), created["nodes"].as_array().unwrap().len()), (Some("demo"), 3));
     group.wait_for_leader();
     let again = group.at(2, &group.init_words());
     assert_eq!(again.code, 1, "{}", again.err);
     assert!(again.err.contains("already") && again.err.contains("nodes add"), "{}", again.err);
 
-    until("whoever is asked knows what each node runs", || {
+    until("node 2 knows the version of every node", || {
         let status = group.json(2, &["nodes", "status"]);
         let nodes = status["nodes"].as_array().unwrap();
         nodes.iter().all(|n| n["version"] == env!("CARGO_PKG_VERSION") && n["feature_level"] == FEATURE_LEVEL)
     });
 
-    // Whoever is asked, the change is seen by whoever is asked next.
+    // A change made through any node is immediately visible through another.
     for (n, lag) in [(1, "11"), (2, "12"), (3, "13")] {
         let set = group.at(n, &["policy", "set", &format!("lag_s={lag}")]);
         assert_eq!(set.code, 0, "node {n}: {}", set.err);
@@ -77,7 +77,7 @@ fn a_group_outlives_a_lost_node_and_a_restart_of_all() {
     let leader = group.wait_for_leader();
     group.nodes[leader - 1].kill();
     let others: Vec<usize> = (1..=3).filter(|n| *n != leader).collect();
-    until("a change is taken without the lost node", || {
+    until("a change is accepted without the lost node", || {
         group.at(others[0], &["policy", "set", "lag_s=20"]).code == 0
     });
     group.nodes[others[0] - 1].kill();
@@ -104,12 +104,12 @@ fn the_office_is_handed_over_and_members_come_and_go() {
     let next = leader % 3 + 1;
     let moved = group.at(leader, &["nodes", "transfer-leader", &next.to_string()]);
     assert_eq!(moved.code, 0, "{}", moved.err);
-    until("the office is handed over", || group.leader() == Some(next));
+    until("the leadership is transferred", || group.leader() == Some(next));
     let address = group.add_node();
     let added = group.at(1, &["nodes", "add", &format!("4={address}")]);
     assert_eq!(added.code, 0, "{}", added.err);
     let votes = group.at(2, &["nodes", "make-voter", "4"]);
-    assert_eq!(votes.code, 0, "at once: {}", votes.err);
+    assert_eq!(votes.code, 0, "a new learner can be made a voter at once: {}", votes.err);
     let gone = group.at(2, &["nodes", "remove", "1"]);
     assert_eq!(gone.code, 0, "{}", gone.err);
     let status = group.json(4, &["nodes", "status"]);
@@ -133,8 +133,12 @@ fn the_office_is_handed_over_and_members_come_and_go() {
         assert!(is_audited, "{action}: {events:?}");
     }
 
-    // The removed node still runs, and knows no better than to ask the leader.
-    let asked = group.at(1, &["clusters", "--json"]);
-    assert_eq!(asked.code, 4, "{}", asked.err);
-    assert!(["NOT_A_MEMBER", "NO_LEADER"].iter().any(|reason| asked.err.contains(reason)), "{}", asked.err);
+    // The removed node is still running, and can only try to forward the request to the leader.
+    let response = group.at(1, &["clusters", "--json"]);
+    assert_eq!(response.code, 4, "{}", response.err);
+    assert!(
+        ["NOT_A_MEMBER", "NO_LEADER"].iter().any(|reason| response.err.contains(reason)),
+        "{}",
+        response.err
+    );
 }

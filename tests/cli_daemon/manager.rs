@@ -1,4 +1,4 @@
-//! What a service manager hears of a node: when it is ready, and that it lives.
+//! Tests the systemd notifications for readiness and the watchdog, and reloading on SIGHUP.
 
 use std::{
     collections::BTreeSet,
@@ -24,18 +24,18 @@ impl Ear {
     }
 
     fn hear(&self) -> Option<String> {
-        let mut words = [0; 512];
-        let length = self.0.recv(&mut words).ok()?;
-        Some(String::from_utf8(words[..length].to_vec()).unwrap())
+        let mut buffer = [0; 512];
+        let length = self.0.recv(&mut buffer).ok()?;
+        Some(String::from_utf8(buffer[..length].to_vec()).unwrap())
     }
 
-    /// All that is said until `last` is.
+    /// Receives notifications until one contains `last`, and returns all of them.
     fn until(&self, last: &str) -> BTreeSet<String> {
         let mut all = BTreeSet::new();
         until(last, || {
-            let heard = self.hear();
-            let found = heard.as_ref().is_some_and(|words| words.contains(last));
-            all.extend(heard);
+            let received = self.hear();
+            let found = received.as_ref().is_some_and(|message| message.contains(last));
+            all.extend(received);
             found
         });
         all
@@ -46,10 +46,10 @@ impl Ear {
 fn a_node_is_ready_when_it_has_caught_up_and_lives_while_its_loops_answer() {
     let mut group = Group::of(3, None);
     group.nodes[2].kill();
-    let ear = Ear::of(&mut group.nodes[2]);
+    let socket = Ear::of(&mut group.nodes[2]);
     group.nodes[2].start();
-    ear.until("READY=1\nSTATUS=belongs to no group yet");
-    ear.until("WATCHDOG=1");
+    socket.until("READY=1\nSTATUS=belongs to no group yet");
+    socket.until("WATCHDOG=1");
 
     group.init();
     group.wait_for_leader();
@@ -57,21 +57,21 @@ fn a_node_is_ready_when_it_has_caught_up_and_lives_while_its_loops_answer() {
         node.kill();
     }
     group.nodes[2].start();
-    let alone = ear.until("WATCHDOG=1");
-    assert!(!alone.iter().any(|words| words.contains("READY")), "there is no majority: {alone:?}");
-    ear.until("STATUS=not ready: ");
-    ear.until("\nEXTEND_TIMEOUT_USEC=");
+    let alone = socket.until("WATCHDOG=1");
+    assert!(!alone.iter().any(|message| message.contains("READY")), "there is no majority: {alone:?}");
+    socket.until("STATUS=not ready: ");
+    socket.until("\nEXTEND_TIMEOUT_USEC=");
     group.nodes[0].start();
-    ear.until("READY=1\nSTATUS=caught up with its group");
+    socket.until("READY=1\nSTATUS=caught up with its group");
 
-    // A stopped process says nothing; the service manager then ends it.
+    // A stopped process sends no watchdog notifications, so systemd would kill it.
     group.nodes[2].signal("STOP");
-    while ear.hear().is_some() {}
+    while socket.hear().is_some() {}
     let began = Instant::now();
-    assert_eq!(ear.hear(), None);
+    assert_eq!(socket.hear(), None);
     assert!(began.elapsed() >= Duration::from_millis(900));
     group.nodes[2].signal("CONT");
-    ear.until("WATCHDOG=1");
+    socket.until("WATCHDOG=1");
 }
 
 #[test]

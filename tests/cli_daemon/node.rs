@@ -1,6 +1,6 @@
-//! Daemons on loopback, and commands at them.
+//! Starts daemons on loopback and runs CLI commands against them.
 
-// Live tests have it twice; each begins at a port of its own.
+// Live tests include this module twice. Each copy starts at its own random port.
 #[allow(clippy::duplicate_mod)]
 #[path = "../live/ports.rs"]
 mod ports;
@@ -16,30 +16,30 @@ pub use ports::free_port;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A generous bound: these tests assert facts, never durations.
+/// Timeout for every wait. It is generous, because these tests do not measure speed.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Lines of a node's log that a failed test shows.
 const LOG_TAIL: usize = 200;
 
-/// How a command ended.
+/// The exit code and output of a command.
 pub struct Ran {
     pub code: i32,
     pub out: String,
     pub err: String,
 }
 
-pub fn quorate(words: &[&str]) -> Ran {
+pub fn quorate(arguments: &[&str]) -> Ran {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     for name in
         ["QUORATE_ENDPOINTS", "QUORATE_TLS_CA", "QUORATE_TLS_CERT", "QUORATE_TLS_KEY", "QUORATE_TLS_NAME"]
     {
         command.env_remove(name);
     }
-    let run = command.env("QUORATE_BY", "anna").args(words).output().unwrap();
+    let run = command.env("QUORATE_BY", "anna").args(arguments).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     let shown = [text(run.stdout.clone()), text(run.stderr.clone())].concat();
-    assert!(!shown.contains("canary-"), "{words:?} shows a password: {shown}");
+    assert!(!shown.contains("canary-"), "{arguments:?} shows a password: {shown}");
     Ran { code: run.status.code().unwrap_or(-1), out: text(run.stdout), err: text(run.stderr) }
 }
 
@@ -62,15 +62,15 @@ pub struct Node {
     pub node_port: u16,
     pub client_port: u16,
     pub folder: PathBuf,
-    /// `QUORATE_LOG` of the process, where it is not the default.
+    /// The value of `QUORATE_LOG` for the process, or `None` for the default.
     pub log_level: Option<&'static str>,
-    /// Variables of its environment.
+    /// Additional environment variables.
     pub environment: Vec<(String, String)>,
     child: Option<Child>,
 }
 
 impl Node {
-    /// Writes its file; `tls` is the body of that section.
+    /// Writes the node's configuration file. `tls` is the body of its `[tls]` section.
     pub fn new(id: usize, folder: &Path, tls: &str) -> Self {
         let folder = folder.join(format!("node{id}"));
         fs::create_dir_all(&folder).unwrap();
@@ -109,7 +109,7 @@ impl Node {
             .spawn()
             .unwrap();
         self.child = Some(child);
-        until("it serves", || self.log().matches(" serving ").count() > before);
+        until("the node is serving", || self.log().matches(" serving ").count() > before);
     }
 
     pub fn kill(&mut self) {
@@ -125,19 +125,19 @@ impl Node {
         assert!(Command::new("kill").args([&format!("-{name}"), &pid]).status().unwrap().success());
     }
 
-    /// Exit code, if it has ended by itself.
+    /// Returns the exit code if the process has exited.
     #[allow(dead_code)]
     pub fn ended(&mut self) -> Option<i32> {
         self.child.as_mut()?.try_wait().unwrap()?.code()
     }
 
-    /// SIGTERM, and waits for its end.
+    /// Sends SIGTERM, waits for the process to exit, and asserts that it exited successfully.
     pub fn terminate(&mut self) {
         let Some(mut child) = self.child.take() else { return };
-        let told = Command::new("kill").arg(child.id().to_string()).status().unwrap();
-        assert!(told.success());
+        let signalled = Command::new("kill").arg(child.id().to_string()).status().unwrap();
+        assert!(signalled.success());
         let mut status = None;
-        until("it stops", || {
+        until("the node exits", || {
             status = child.try_wait().unwrap();
             status.is_some()
         });
@@ -153,7 +153,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         let shown = std::thread::panicking().then(|| self.log());
         self.kill();
-        // A second panic would abort, and leave processes behind.
+        // Do not assert while panicking: a second panic would abort and leave processes behind.
         assert!(shown.is_some() || !self.log().contains("canary-"), "a password is in the log");
         if let Some(log) = shown {
             let lines: Vec<&str> = log.lines().collect();
@@ -163,29 +163,29 @@ impl Drop for Node {
     }
 }
 
-/// Writes the certificates of a node below a folder, and names them in the words of its file.
+/// A function that writes a node's certificates below a folder and returns the body of its `[tls]` section.
 pub type TlsOf<'a> = dyn Fn(usize, &Path) -> String + 'a;
 
 pub struct Group {
     pub nodes: Vec<Node>,
-    /// Words that every command needs, besides the endpoint.
+    /// Arguments that every command needs, besides the endpoint.
     pub client: Vec<String>,
     pub folder: TempDir,
 }
 
 impl Group {
-    /// Nodes that run and belong to no group yet. `tls` writes a node's files and names them.
+    /// Starts `count` nodes that are not in a group yet. Without `tls`, they use plaintext.
     pub fn of(count: usize, tls: Option<&TlsOf>) -> Self {
         Self::prepared(count, tls, |_| {})
     }
 
-    /// Nodes that log in to servers with these passwords (for live tests).
+    /// Starts nodes that log in to database servers with these passwords, for live tests.
     #[allow(dead_code)]
     pub fn watching(count: usize, servers: &str, replication: &str) -> Self {
         Self::prepared(count, None, |node| node.set_passwords(servers, replication))
     }
 
-    /// As [`Group::of`]; `prepare` sees each node before it starts.
+    /// Like [`Group::of`], but calls `prepare` on each node before it starts.
     pub fn prepared(count: usize, tls: Option<&TlsOf>, prepare: impl Fn(&mut Node)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut nodes = Vec::new();
@@ -199,7 +199,7 @@ impl Group {
         Self { nodes, client: vec![], folder }
     }
 
-    /// One more that runs; its node port.
+    /// Starts one more node and returns the address of its node port.
     pub fn add_node(&mut self) -> String {
         let mut node = Node::new(self.nodes.len() + 1, self.folder.path(), "plaintext = true");
         node.start();
@@ -208,39 +208,39 @@ impl Group {
         address
     }
 
-    pub fn at(&self, n: usize, words: &[impl AsRef<str>]) -> Ran {
+    pub fn at(&self, n: usize, args: &[impl AsRef<str>]) -> Ran {
         let endpoint = format!("127.0.0.1:{}", self.nodes[n - 1].client_port);
         let mut all = vec!["--endpoint", &endpoint];
         all.extend(self.client.iter().map(String::as_str));
-        all.extend(words.iter().map(AsRef::as_ref));
+        all.extend(args.iter().map(AsRef::as_ref));
         quorate(&all)
     }
 
-    pub fn json(&self, n: usize, words: &[&str]) -> Value {
+    pub fn json(&self, n: usize, args: &[&str]) -> Value {
         let mut all = vec!["--json"];
-        all.extend(words);
-        let ran = self.at(n, &all);
-        assert_eq!(ran.code, 0, "{words:?}: {}", ran.err);
-        serde_json::from_str(&ran.out).unwrap()
+        all.extend(args);
+        let output = self.at(n, &all);
+        assert_eq!(output.code, 0, "{args:?}: {}", output.err);
+        serde_json::from_str(&output.out).unwrap()
     }
 
-    pub fn json_lines(&self, n: usize, words: &[&str]) -> Vec<Value> {
+    pub fn json_lines(&self, n: usize, args: &[&str]) -> Vec<Value> {
         let mut all = vec!["--json"];
-        all.extend(words);
-        let ran = self.at(n, &all);
-        assert_eq!(ran.code, 0, "{words:?}: {}", ran.err);
-        ran.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+        all.extend(args);
+        let output = self.at(n, &all);
+        assert_eq!(output.code, 0, "{args:?}: {}", output.err);
+        output.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
     pub fn init_words(&self) -> Vec<String> {
-        let mut words = vec!["nodes".to_owned(), "init".to_owned()];
-        words.extend(self.nodes.iter().map(|n| format!("{}=127.0.0.1:{}", n.id, n.node_port)));
-        words
+        let mut args = vec!["nodes".to_owned(), "init".to_owned()];
+        args.extend(self.nodes.iter().map(|n| format!("{}=127.0.0.1:{}", n.id, n.node_port)));
+        args
     }
 
     pub fn init(&self) -> Value {
-        let words = self.init_words();
-        self.json(1, &words.iter().map(String::as_str).collect::<Vec<_>>())
+        let args = self.init_words();
+        self.json(1, &args.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
     pub fn leader(&self) -> Option<usize> {

@@ -1,4 +1,5 @@
-//! Certificates and passwords that change while a node runs, and certificates that ended before it starts.
+//! Tests certificates and passwords that change while a node runs, and a certificate that has expired before
+//! it starts.
 
 use std::{fs, path::Path};
 
@@ -9,7 +10,7 @@ use crate::{
     node::{Group, until},
 };
 
-/// The client port shows a certificate that ended long ago.
+/// Writes an expired certificate for the client port.
 fn expired(folder: &Path, by: &Authority) {
     let mut params = CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
     (params.not_before, params.not_after) = (date_time_ymd(2019, 1, 1), date_time_ymd(2020, 1, 1));
@@ -33,21 +34,24 @@ fn an_expired_client_certificate_is_replaced_while_the_node_runs() {
     group.client = of_client(&folder, "anna");
     let refused = group.at(1, &["nodes", "status"]);
     assert_eq!(refused.code, 3, "{}", refused.err);
-    assert!(refused.err.contains("its certificate has expired"), "{}", refused.err);
-    until("the end is in the log", || group.nodes[0].log().contains("CLIENT PORT (key `tls.client_cert`)"));
+    assert!(refused.err.contains("the node's certificate has expired"), "{}", refused.err);
+    until("the expiry is logged", || group.nodes[0].log().contains("CLIENT PORT (key `tls.client_cert`)"));
 
     let own = folder.join("node1");
-    // First a pair that does not fit: the old one goes on, and the log says why.
+    // First install a certificate that does not match the key. The node keeps the old pair and logs the
+    // reason.
     leaf(&own, "other", &["localhost"], &clients);
     fs::copy(own.join("other.pem"), own.join("server.pem")).unwrap();
-    until("the misfit is in the log", || group.nodes[0].log().contains("cannot be used; the old ones go on"));
+    until("the mismatch is logged", || {
+        group.nodes[0].log().contains("cannot be used; the previous ones stay in use")
+    });
     leaf(&own, "server", &["localhost", "127.0.0.1"], &clients);
-    until("clients are let in again", || group.at(1, &["nodes", "status"]).code == 0);
+    until("clients can connect again", || group.at(1, &["nodes", "status"]).code == 0);
 
     leaf(&own, "node", &["node-1.demo.quorate"], &nodes);
     fs::write(own.join("servers.password"), "canary-9c2e\n").unwrap();
     for what in ["the certificates of the node port", "the passwords"] {
-        until(what, || group.nodes[0].log().contains(&format!("{what} were read again")));
+        until(what, || group.nodes[0].log().contains(&format!("{what} were reloaded")));
     }
     group.init();
     group.wait_for_leader();

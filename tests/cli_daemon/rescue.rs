@@ -1,12 +1,14 @@
-//! The majority is lost for ever: one survivor, or a backup, becomes a new group.
+//! Tests disaster recovery: after the majority is lost for good, one survivor or a backup becomes a new
+//! group.
 
 use std::fs;
 
 use crate::node::{Group, quorate, until};
 
-/// The new group works, knows what was known, and recovers nothing by itself until a person says so.
+/// Asserts that the new group works, has kept its policy, and has automatic recoveries off until an operator
+/// enables them.
 fn lives(group: &Group, n: usize, lag: u64) {
-    until("it leads itself", || group.at(n, &["clusters"]).code == 0);
+    until("the node is the leader of the new group", || group.at(n, &["clusters"]).code == 0);
     let policy = group.json(n, &["policy", "get"]);
     assert_eq!(policy["settings"]["lag_s"], lag);
     let settings = group.json(n, &["settings"]);
@@ -20,23 +22,25 @@ fn a_survivor_is_rebuilt_only_with_the_word_unsafe_and_only_stopped() {
     let mut group = Group::of(3, None);
     group.init();
     group.wait_for_leader();
-    until("it is set", || group.at(1, &["policy", "set", "lag_s=33"]).code == 0);
-    until("node 2 has it", || group.at(2, &["policy", "get", "lag_s", "--stale"]).out.contains("33"));
+    until("the policy is set", || group.at(1, &["policy", "set", "lag_s=33"]).code == 0);
+    until("node 2 has the new policy", || {
+        group.at(2, &["policy", "get", "lag_s", "--stale"]).out.contains("33")
+    });
     let config = group.nodes[1].config();
     let running = quorate(&["nodes", "rebuild", "--unsafe", "--config", &config]);
     assert_eq!(running.code, 1, "a running node is not rebuilt: {}", running.out);
     for node in &mut group.nodes {
         node.kill();
     }
-    let unworded = quorate(&["nodes", "rebuild", "--config", &config]);
-    assert_eq!(unworded.code, 2, "{}", unworded.err);
-    let made = quorate(&["nodes", "rebuild", "--unsafe", "--config", &config, "--json"]);
-    assert_eq!(made.code, 0, "{}", made.err);
-    let made: serde_json::Value = serde_json::from_str(&made.out).unwrap();
-    assert_eq!(made["generation"], 2, "{made}");
+    let without_flag = quorate(&["nodes", "rebuild", "--config", &config]);
+    assert_eq!(without_flag.code, 2, "{}", without_flag.err);
+    let rebuilt = quorate(&["nodes", "rebuild", "--unsafe", "--config", &config, "--json"]);
+    assert_eq!(rebuilt.code, 0, "{}", rebuilt.err);
+    let rebuilt: serde_json::Value = serde_json::from_str(&rebuilt.out).unwrap();
+    assert_eq!(rebuilt["generation"], 2, "{rebuilt}");
     group.nodes[1].start();
     lives(&group, 2, 33);
-    // A lost node that comes back after all is not let in.
+    // A lost node that comes back must not join the new group.
     group.nodes[0].start();
     let status = group.json(2, &["nodes", "status"]);
     assert_eq!(status["nodes"].as_array().unwrap().len(), 1, "{status}");
@@ -47,7 +51,7 @@ fn a_backup_becomes_a_group() {
     let mut group = Group::of(1, None);
     group.init();
     group.wait_for_leader();
-    until("it is set", || group.at(1, &["policy", "set", "lag_s=44"]).code == 0);
+    until("the policy is set", || group.at(1, &["policy", "set", "lag_s=44"]).code == 0);
     let backup = group.folder.path().join("backup");
     let backup = backup.to_str().unwrap();
     let ran = group.at(1, &["nodes", "backup", backup]);

@@ -1,4 +1,4 @@
-//! What cannot start says what is wrong, where, and what to do.
+//! Tests starting and stopping a node. A failed start must say what is wrong, where, and what to do.
 
 use std::{fs, net::TcpListener};
 
@@ -14,7 +14,7 @@ fn a_taken_port_is_named_with_its_key() {
         let ran = quorate(&["serve", "--config", &node.config()]);
         assert_eq!(ran.code, 1);
         assert!(ran.err.contains(&format!("`listen.{key}`")) && ran.err.contains("in use"), "{}", ran.err);
-        assert!(!node.folder.join("data").exists(), "nothing half done");
+        assert!(!node.folder.join("data").exists(), "a failed start must not create the data directory");
     }
 }
 
@@ -23,7 +23,9 @@ fn a_directory_of_another_node_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let mut one = Node::new(1, folder.path(), "plaintext = true");
     one.start();
-    until("it has a directory", || one.folder.join("data").read_dir().is_ok_and(|mut d| d.next().is_some()));
+    until("the node has created its data directory", || {
+        one.folder.join("data").read_dir().is_ok_and(|mut d| d.next().is_some())
+    });
     let second = quorate(&["serve", "--config", &{
         let mut same = fs::read_to_string(one.config()).unwrap();
         for (from, to) in
@@ -59,6 +61,6 @@ fn checking_a_file_starts_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::new(1, folder.path(), "plaintext = true");
     let ran = quorate(&["serve", "--config", &node.config(), "--check"]);
-    assert_eq!((ran.code, ran.out.contains("is fine")), (0, true), "{}", ran.err);
+    assert_eq!((ran.code, ran.out.contains("is valid")), (0, true), "{}", ran.err);
     assert!(!node.folder.join("data").exists());
 }

@@ -1,4 +1,4 @@
-//! A group with certificates on both ports.
+//! Tests a group with certificates on both ports.
 
 use std::{fs, path::Path};
 
@@ -13,7 +13,7 @@ fn certificates_bind_nodes_and_clients() {
     let tls = |id: usize, folder: &Path| {
         let body = of_node(id, folder, &nodes, &clients);
         if id == 1 {
-            // Saved the wrong way round.
+            // Node 1's files have the chain in the wrong order, with the CA first.
             for (file, authority) in [("node.pem", &nodes), ("server.pem", &clients)] {
                 let file = folder.join("node1").join(file);
                 let own = fs::read_to_string(&file).unwrap();
@@ -32,20 +32,21 @@ fn certificates_bind_nodes_and_clients() {
     group.client = with("anna");
     group.init();
     group.wait_for_leader();
-    // Each is asked: two of them pass it on over the node port.
+    // Send a change to each node. The two followers forward it over the node port.
     for n in 1..=3 {
-        until("a change is taken", || {
+        until("a change is accepted", || {
             group.at(n, &["--by", "bert@db1", "policy", "set", &format!("lag_s={n}")]).code == 0
         });
     }
-    // What the client says of itself, and what its certificate says, wherever it came in.
+    // The audit log has both the name from `--by` and the certificate's name, whichever node received the
+    // request.
     let events = group.json_lines(1, &["events"]);
     let by = "bert@db1 (certificate of anna)";
     assert_eq!(events.iter().filter(|event| event["by"] == by).count(), 3, "{events:?}");
     for who in ["", "mallory"] {
         group.client = with(who);
         let ran = group.at(1, &["clusters"]);
-        assert_eq!(ran.code, 3, "`{who}` is let in: {}{}", ran.out, ran.err);
+        assert_eq!(ran.code, 3, "`{who}` was accepted: {}{}", ran.out, ran.err);
     }
     let endpoint = format!("127.0.0.1:{}", group.nodes[0].node_port);
     let mut words = vec![
@@ -58,6 +59,6 @@ fn certificates_bind_nodes_and_clients() {
     words.extend(["--tls-ca".into(), path("node1/node-ca.pem")]);
     words.extend(["--tls-cert".into(), path("mallory.pem"), "--tls-key".into(), path("mallory.key")]);
     let ran = quorate(&words.iter().map(String::as_str).collect::<Vec<_>>());
-    assert_ne!(ran.code, 0, "a client with a certificate of the nodes' authority is no node: {}", ran.out);
+    assert_ne!(ran.code, 0, "a certificate from the nodes' CA must not make a client a node: {}", ran.out);
     group.client = with("anna");
 }

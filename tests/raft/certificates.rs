@@ -1,4 +1,4 @@
-//! Mutual TLS on the node port: a certificate is one node of one group, or no use.
+//! Tests mutual TLS on the node port. A certificate is valid for exactly one node of one group.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ impl Authority {
         Authority { folder, issuer }
     }
 
-    /// A certificate for `name`, as the files of a node.
+    /// Issues a certificate for `name` and returns the paths that a node needs.
     fn issue(&self, name: &str) -> NodeTls {
         self.issue_until(name, 2200)
     }
@@ -50,7 +50,7 @@ impl Authority {
 
 type Tune = Box<dyn Fn(&mut Options) + Send + Sync>;
 
-/// A raw client: whatever certificate, whatever claims.
+/// Returns a raw channel that presents the given certificate, or none.
 fn dial(address: &str, files: Option<&NodeTls>, ca: &Path, name: &str) -> Channel {
     let read = |path: &Path| fs::read(path).expect("read");
     let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(ca))).domain_name(name);
@@ -61,7 +61,7 @@ fn dial(address: &str, files: Option<&NodeTls>, ca: &Path, name: &str) -> Channe
     endpoint.tls_config(tls).expect("tls").connect_lazy()
 }
 
-/// A call that claims to come from node `from`.
+/// Sends a call that claims to come from node `from`.
 async fn claim(channel: Channel, from: &Raft, to: &Raft) -> Result<u64, Status> {
     let mut request = Request::new(ReadIndexRequest {});
     for (key, value) in [
@@ -100,35 +100,38 @@ async fn a_group_with_certificates_works_and_strangers_are_refused() {
     let (name, ca) = (format!("node-{leader}.test.quorate"), folder.path().join("ca/ca.pem"));
     let (to, from) = (group.raft(leader), group.raft(follower));
 
-    // The rightful owner of the claim is let in: the refusals below are not for another reason.
+    // Positive control: the node that the call claims to be is accepted, so the refusals below have no other
+    // cause.
     let own = files(&format!("node-{follower}.test.quorate"));
-    claim(dial(&address, Some(&own), &ca, &name), from, to).await.expect("the rightful owner");
+    claim(dial(&address, Some(&own), &ca, &name), from, to)
+        .await
+        .expect("the matching certificate is accepted");
 
-    // A certificate of this group, of another node than the one claimed.
+    // A certificate of this group, but for another node than the call claims to be.
     let other = files(&format!("node-{leader}.test.quorate"));
     let refused = claim(dial(&address, Some(&other), &ca, &name), from, to).await.expect_err("wrong node");
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
 
-    // The right id, of another group under the same authority.
+    // The right name, but issued by another CA.
     let elsewhere = Authority::new(folder.path().join("other"));
-    let strange = elsewhere.issue(&format!("node-{follower}.test.quorate"));
+    let foreign = elsewhere.issue(&format!("node-{follower}.test.quorate"));
     let refused =
-        claim(dial(&address, Some(&strange), &ca, &name), from, to).await.expect_err("wrong authority");
+        claim(dial(&address, Some(&foreign), &ca, &name), from, to).await.expect_err("wrong authority");
     assert_ne!(refused.code(), Code::PermissionDenied, "the handshake should fail: {refused}");
 
     // No certificate at all.
     let channel = dial(&address, None, &ca, &name);
-    let asked = RaftClient::new(channel).identify(IdentifyRequest { group: "test".to_owned() }).await;
-    asked.expect_err("no certificate, no answer");
+    let result = RaftClient::new(channel).identify(IdentifyRequest { group: "test".to_owned() }).await;
+    result.expect_err("no certificate, no answer");
 
     // Plain text to a TLS port.
     let channel = Endpoint::from_shared(format!("http://{address}")).expect("address").connect_lazy();
-    let asked = RaftClient::new(channel).identify(IdentifyRequest { group: "test".to_owned() }).await;
-    asked.expect_err("no TLS, no answer");
+    let result = RaftClient::new(channel).identify(IdentifyRequest { group: "test".to_owned() }).await;
+    result.expect_err("no TLS, no answer");
     group.stop_all().await;
 }
 
-/// Nodes 1 and 2 are fine; whoever listens in node 3's place is not: it cannot be made a member, nor be one.
+/// Asserts that node 3, misconfigured by `third`, cannot join nodes 1 and 2 or receive log entries from them.
 async fn third_is_no_member(third: impl FnOnce(&Path, &Authority) -> Tune) {
     let folder = tempfile::tempdir().expect("tempdir");
     let authority = Authority::new(folder.path().join("ca"));
@@ -139,24 +142,24 @@ async fn third_is_no_member(third: impl FnOnce(&Path, &Authority) -> Tune) {
         None => third(options),
     })
     .await;
-    let asked = group.raft(1).init(group.members()).await;
-    assert!(matches!(asked, Err(InitError::Unreachable { node: 3, .. })), "{asked:?}");
+    let result = group.raft(1).init(group.members()).await;
+    assert!(matches!(result, Err(InitError::Unreachable { node: 3, .. })), "{result:?}");
 
     let mut two = group.members();
     two.remove(&3);
     group.raft(1).init(two).await.expect("init of two");
     let leader = group.leader().await;
     let info = group.raft(3).own_info();
-    eventually("it is added all the same", || async {
+    eventually("node 3 is added as a learner anyway", || async {
         group.raft(leader).add_learner(3, info.clone()).await.ok()
     })
     .await;
-    eventually("it cannot be reached", || async {
+    eventually("node 3 is reported as unreachable", || async {
         group.raft(leader).status().peers.get(&3)?.trouble.clone()
     })
     .await;
     group.commit(10).await;
-    assert_eq!(*group.raft(3).applied().borrow(), 0, "it was given entries");
+    assert_eq!(*group.raft(3).applied().borrow(), 0, "node 3 received log entries");
     group.stop_all().await;
 }
 
@@ -193,14 +196,14 @@ async fn the_node_of_another_group_is_no_member() {
     .await;
 }
 
-/// The reason why node 3 does not start with these files.
+/// Returns the error message with which node 3 refuses to start with these files.
 async fn refusal(folder: &Path, files: NodeTls) -> String {
     let mut options = Options::new(3, "test", folder.join("data"));
     options.free_bytes_min = 0;
     options.tls = Some(files);
     let Err(error) = Raft::open(options).await else { panic!("opened") };
     assert!(matches!(error, OpenError::Tls { .. }), "{error}");
-    assert!(!folder.join("data").exists(), "nothing was made");
+    assert!(!folder.join("data").exists(), "a failed start must not create the data directory");
     error.to_string()
 }
 
@@ -211,35 +214,36 @@ async fn a_certificate_that_peers_would_refuse_is_refused_at_the_start() {
     let good = authority.issue("node-3.test.quorate");
 
     let missing = NodeTls { key: folder.path().join("nothing.pem"), ..good.clone() };
-    let said = refusal(folder.path(), missing).await;
-    assert!(said.contains("nothing.pem"), "{said}");
+    let message = refusal(folder.path(), missing).await;
+    assert!(message.contains("nothing.pem"), "{message}");
 
-    let said = refusal(folder.path(), authority.issue("node-9.test.quorate")).await;
+    let message = refusal(folder.path(), authority.issue("node-9.test.quorate")).await;
     assert!(
-        said.contains("node-9.test.quorate") && said.contains("needs one for node-3.test.quorate"),
-        "{said}"
+        message.contains("node-9.test.quorate")
+            && message.contains("needs a certificate for node-3.test.quorate"),
+        "{message}"
     );
 
-    let said = refusal(folder.path(), authority.issue("*.test.quorate")).await;
-    assert!(said.contains("needs one for"), "a wildcard would be every node: {said}");
+    let message = refusal(folder.path(), authority.issue("*.test.quorate")).await;
+    assert!(message.contains("needs a certificate for"), "a wildcard would be every node: {message}");
 
     let other = Authority::new(folder.path().join("other"));
-    let strange = NodeTls { ca: other.folder.join("ca.pem"), ..good.clone() };
-    let said = refusal(folder.path(), strange).await;
-    assert!(said.contains("another authority"), "{said}");
+    let foreign = NodeTls { ca: other.folder.join("ca.pem"), ..good.clone() };
+    let message = refusal(folder.path(), foreign).await;
+    assert!(message.contains("a different CA"), "{message}");
 
     let expired = authority.issue_until("node-3.test.quorate", 2020);
-    let said = refusal(folder.path(), expired).await;
-    assert!(said.contains("expired") && said.contains("days ago"), "{said}");
+    let message = refusal(folder.path(), expired).await;
+    assert!(message.contains("expired") && message.contains("days ago"), "{message}");
 
     let swapped =
         NodeTls { key: other.issue("node-3.test.quorate").key, ..authority.issue("node-3.test.quorate") };
-    let said = refusal(folder.path(), swapped).await;
-    assert!(said.contains("does not go with"), "{said}");
+    let message = refusal(folder.path(), swapped).await;
+    assert!(message.contains("cannot be used with"), "{message}");
 
     let text = NodeTls { cert: good.key.clone(), ..good };
-    let said = refusal(folder.path(), text).await;
-    assert!(said.contains("no certificate"), "{said}");
+    let message = refusal(folder.path(), text).await;
+    assert!(message.contains("no certificate"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -268,11 +272,12 @@ async fn new_certificates_are_taken_without_a_restart() {
     let end = group.raft(1).certificate_expires();
     assert!(!group.raft(1).renew_certificates().expect("nothing is new"));
 
-    // Half of them, as somebody copies them one after the other: the old ones go on.
-    let whole = fs::read(&key).expect("read");
+    // The files are replaced one after the other, so the new certificate meets the old key. The old pair
+    // stays in use.
+    let old_key = fs::read(&key).expect("read");
     authority.issue_until(&name(1), 2150);
     let new = fs::read(&key).expect("read");
-    fs::write(&key, whole).expect("write");
+    fs::write(&key, old_key).expect("write");
     assert!(group.raft(1).renew_certificates().is_err());
     fs::write(&key, new).expect("write");
     for id in 1..=3 {
