@@ -1,4 +1,4 @@
-//! Three nodes over loopback: elections, commits, restarts, partitions, snapshots.
+//! Tests elections, commits, restarts, partitions and snapshots with real nodes on loopback.
 
 use quorate::raft::{ChangeError, InitError, ProposeError};
 
@@ -29,29 +29,30 @@ async fn three_nodes_elect_commit_and_go_on_after_a_restart() {
         group.applied(id, third.index).await;
         assert_eq!(group.raft(id).read(|state| state.log_time_ms), 30, "node {id}");
     }
-    // Replayed or live, at one index the state is one.
-    let then = one_state(&group).await;
+    // At the same log index all nodes have the same state, whether they replayed the log or applied it live.
+    let before = one_state(&group).await;
     let fourth = group.commit(40).await;
-    assert!(fourth.index > then.0);
+    assert!(fourth.index > before.0);
     for id in 1..=3 {
         group.applied(id, fourth.index).await;
     }
-    assert_ne!(one_state(&group).await.1, then.1);
+    assert_ne!(one_state(&group).await.1, before.1);
     group.stop_all().await;
 }
 
-/// Log index and hash of the state, once all nodes tell the same index.
+/// Waits until all nodes report the same log index, asserts that their state hashes are equal, and returns
+/// both.
 async fn one_state(group: &Group) -> (u64, String) {
-    let told = crate::support::require_eventually("one log index on all nodes", || async {
-        let mut told = Vec::new();
+    let hashes = crate::support::require_eventually("one log index on all nodes", || async {
+        let mut hashes = Vec::new();
         for id in 1..=3 {
-            told.push(group.raft(id).state_hash().await?);
+            hashes.push(group.raft(id).state_hash().await?);
         }
-        told.iter().all(|(index, _)| *index == told[0].0).then_some(told)
+        hashes.iter().all(|(index, _)| *index == hashes[0].0).then_some(hashes)
     })
     .await;
-    assert_eq!(told, vec![told[0].clone(); 3]);
-    told[0].clone()
+    assert_eq!(hashes, vec![hashes[0].clone(); 3]);
+    hashes[0].clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,7 +76,10 @@ async fn a_follower_reads_what_was_acknowledged_before() {
             let reached =
                 eventually("a read barrier", || async { group.raft(id).read_barrier().await.ok() }).await;
             assert!(reached >= committed.index, "node {id}");
-            assert!(group.raft(id).read(|state| state.log_time_ms) >= at_ms, "node {id} reads the past");
+            assert!(
+                group.raft(id).read(|state| state.log_time_ms) >= at_ms,
+                "node {id} returned a stale read"
+            );
         }
     }
     group.stop_all().await;
@@ -89,7 +93,8 @@ async fn a_leader_cut_off_refuses_while_the_others_go_on() {
     let others: Vec<u64> = (1..=3).filter(|id| *id != old).collect();
     group.links.isolate(old, others.clone());
 
-    // Its lease ends: then it refuses before it appends anything, and cannot confirm a read either.
+    // Once its lease has expired, the old leader refuses proposals before appending them, and cannot confirm
+    // reads.
     eventually("the old leader refuses", || async {
         let refused = group.raft(old).propose(command(11)).await.expect_err("no majority");
         (refused == ProposeError::NoQuorum).then_some(())
@@ -157,8 +162,8 @@ async fn the_leaders_office_is_handed_over_on_request() {
         let from = group.leader().await;
         let to = from % 3 + 1;
         group.applied(to, committed.index).await;
-        eventually("the office is handed over", || async {
-            // Somebody else may have been elected meanwhile; then it is theirs to hand over.
+        eventually("the leadership is transferred", || async {
+            // Another node may have been elected in the meantime, so ask the current leader.
             let leader = group.leader().await;
             (leader == to || group.raft(leader).transfer_leader(to).await.is_ok()).then_some(())
         })
@@ -171,8 +176,9 @@ async fn the_leaders_office_is_handed_over_on_request() {
     group.stop_all().await;
 }
 
-/// The one that it was handed to lacks an entry and can win no election, and the third is down: nobody but the leader
-/// that gave its office away can lead. Found by the simulation (tier B, seed 2634).
+/// The target of the transfer lacks an entry and cannot win an election, and the third node is down. Only the
+/// node that tried to transfer its leadership can be the leader. Simulation tier B, seed 2634, covers this
+/// case.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_office_that_nobody_takes_is_given_up() {
     let mut group = Group::running(3, |_| {}).await;
@@ -229,7 +235,7 @@ async fn a_follower_that_missed_what_was_compacted_gets_the_snapshot() {
     assert_eq!(group.raft(late).read(|state| state.log_time_ms), 600);
     assert!(group.raft(late).status().snapshot.is_some_and(|snapshot| snapshot > missed.index));
 
-    // What it got is durable: it is there when it comes back alone with its directory.
+    // The installed snapshot is durable: the follower still has it after a restart.
     group.stop_all().await;
     for id in 1..=3 {
         group.start(id).await;
@@ -276,14 +282,19 @@ async fn a_follower_cut_off_asks_before_it_raises_its_term() {
     let others: Vec<u64> = (1..=3).filter(|id| *id != cut_off).collect();
     group.links.isolate(cut_off, others.clone());
     let term = group.raft(cut_off).leadership().borrow().term;
-    // A follower calls nobody but to ask for votes: both calls failed, so its time-out is over and it has asked.
+    // A follower calls its peers only to request votes. Once both calls have failed, its election timeout
+    // must have expired.
     for other in &others {
-        eventually("it asks in vain", || async {
+        eventually("the follower's vote request fails", || async {
             group.raft(cut_off).status().peers.get(other)?.trouble.clone()
         })
         .await;
     }
-    assert_eq!(group.raft(cut_off).leadership().borrow().term, term, "pre-vote does nothing");
+    assert_eq!(
+        group.raft(cut_off).leadership().borrow().term,
+        term,
+        "the follower raised its term despite pre-vote"
+    );
     group.links.heal();
     let committed = group.commit(20).await;
     group.applied(cut_off, committed.index).await;
@@ -293,7 +304,7 @@ async fn a_follower_cut_off_asks_before_it_raises_its_term() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_are_reached_by_name_and_over_ipv6() {
     let mut group = Group::open(0, |options| {
-        // Node 1 is named, the others are dialled by address.
+        // Node 1 is reached by host name, the others by IP address.
         if options.node_id == 1 {
             options.node_addr = options.node_addr.replace("127.0.0.1", "localhost");
         }

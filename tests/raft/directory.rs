@@ -1,4 +1,5 @@
-//! Data directories that must not be used, each with an error that says what, where and what to do.
+//! Checks that unusable data directories are refused, with an error that says what is wrong, where, and what
+//! to do.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,13 +24,13 @@ async fn refusal(options: Options) -> OpenError {
 
 type Damage = fn(&Path);
 
-/// The one database of a directory.
+/// Returns the only database in a data directory.
 fn database(data_dir: &Path) -> PathBuf {
     let list = fs::read_dir(data_dir).expect("list").map(|entry| entry.expect("entry").path());
     list.into_iter().find(|path| path.is_dir()).expect("a database")
 }
 
-/// A directory of node 1 that was in use.
+/// Returns a stopped group of one node whose data directory holds committed entries.
 async fn used() -> Group {
     let mut group = Group::running(1, |_| {}).await;
     for at_ms in 1..=100 {
@@ -90,21 +91,23 @@ async fn a_damaged_directory_is_refused_and_not_repaired() {
         ("a flipped byte", |data_dir| {
             let file = database(data_dir).join("db");
             let mut bytes = fs::read(&file).expect("read");
-            // In the last acknowledged entry, which names the version that proposed it.
+            // Corrupt the last acknowledged entry, found by the version of its proposer that it contains.
             let version = env!("CARGO_PKG_VERSION").as_bytes();
-            let last = bytes.windows(version.len()).rposition(|words| words == version).expect("an entry");
+            let last = bytes.windows(version.len()).rposition(|window| window == version).expect("an entry");
             bytes[last] ^= 1;
             fs::write(&file, bytes).expect("write");
         }),
         ("an emptied database", |data_dir| fs::write(database(data_dir).join("db"), []).expect("write")),
         ("a missing database", |data_dir| fs::remove_file(database(data_dir).join("db")).expect("remove")),
-        ("a missing mark", |data_dir| fs::remove_file(database(data_dir).join("mark")).expect("remove")),
+        ("a missing high-water mark", |data_dir| {
+            fs::remove_file(database(data_dir).join("mark")).expect("remove")
+        }),
         ("a missing identity", |data_dir| fs::remove_file(data_dir.join("identity.json")).expect("remove")),
     ];
     for (name, damage) in damages {
         let group = used().await;
         damage(&group.options(1).data_dir);
-        // Twice: the first refusal must not have "repaired" what it found.
+        // Open it twice, to check that the first attempt did not "repair" the damage.
         for _ in 0..2 {
             let error = refusal(group.options(1)).await;
             assert!(matches!(error, OpenError::Corrupt { .. }), "{name}: {error}");
@@ -122,7 +125,9 @@ async fn a_directory_whose_making_was_interrupted_is_made_anew() {
     let text = fs::read_to_string(&file).expect("read");
     fs::write(&file, text.replace("\"ready\"", "\"creating\"")).expect("write");
     fs::remove_file(database(folder.path()).join("db")).expect("remove");
-    let raft = Raft::open(options(folder.path())).await.expect("nobody had used it");
+    let raft = Raft::open(options(folder.path()))
+        .await
+        .expect("the directory was never used, so it is created again");
     raft.shutdown().await;
 }
 
@@ -142,7 +147,8 @@ async fn no_room_and_no_right_to_write_are_told_apart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_stops_when_its_process_dies_and_its_lock_goes_with_it() {
-    // The lock is the kernel's: nothing is left to clean up by hand after a crash. A stale LOCK file is no lock.
+    // The kernel holds the lock and releases it when the process dies, so a leftover LOCK file needs no
+    // manual cleanup.
     let folder = tempfile::tempdir().expect("tempdir");
     fs::create_dir_all(folder.path()).expect("mkdir");
     fs::write(folder.path().join("LOCK"), "1").expect("write");

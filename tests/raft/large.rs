@@ -1,4 +1,4 @@
-//! Commands of a size that only very large topologies bring.
+//! Tests the large commands that very large topologies produce.
 
 use quorate::{
     core::{
@@ -14,7 +14,7 @@ use quorate::{
 
 use crate::support::{Group, command, eventually};
 
-/// A member as a discovery finds it, below server 0.
+/// Returns a member as discovery would report it. Server 0 is the primary, and all others replicate from it.
 fn member(number: u32) -> Member {
     let id = |number: u32| format!("{number:08x}-0000-11f1-a746-02fc00000001");
     Member {
@@ -48,7 +48,7 @@ fn adoption(count: u32) -> Command {
 }
 
 async fn commit(group: &Group, command: Command) -> Committed {
-    eventually("it is committed", || async {
+    eventually("the command is committed", || async {
         let leader = group.leader().await;
         match group.raft(leader).propose(command.clone()).await {
             Ok(committed) => Some(committed),
@@ -70,7 +70,8 @@ async fn a_thousand_servers_are_adopted_in_one_command_and_outlive_restarts() {
     group.stop(lagging).await;
     let adopted = commit(&group, adoption(1_000)).await;
     assert!(matches!(adopted.outcome, Outcome::Done { .. }), "{:?}", adopted.outcome);
-    // By replication to one that was away, then from each one's own log.
+    // The node that was down gets the command by replication. After the restart, each node reads it from its
+    // own log.
     group.start(lagging).await;
     group.applied(lagging, adopted.index).await;
     assert_eq!(members(&group, lagging), 1_000);
@@ -119,6 +120,6 @@ async fn what_is_larger_still_is_refused_with_its_size() {
     let refused = group.raft(leader).propose(adoption(4_000)).await.expect_err("too large");
     let ProposeError::TooLarge { bytes, limit } = refused else { panic!("{refused}") };
     assert!(bytes > limit && limit == COMMAND_BYTES_MAX);
-    assert_eq!(members(&group, 1), 0, "nothing half done");
+    assert_eq!(members(&group, 1), 0, "a refused command must change nothing");
     group.stop_all().await;
 }

@@ -1,4 +1,4 @@
-//! How long a commit takes. A measurement, run by name: `cargo test --test raft latency -- --ignored --nocapture`.
+//! Measures commit latency. Run it with `cargo test --test raft latency -- --ignored --nocapture`.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Consensus as a whole: real nodes over loopback, real directories, real certificates.
+//! Integration tests of the Raft layer, with real nodes on loopback, real directories and real certificates.
 
 mod certificates;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Incarnations (P9) and changes of the membership.
+//! Tests incarnations (P9) and membership changes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,22 +19,22 @@ async fn a_wiped_node_has_no_vote_under_its_old_id_and_comes_back_under_a_new_on
     group.start(wiped).await;
     assert_ne!(group.raft(wiped).incarnation(), old_incarnation);
 
-    // Its peers see why, and it sees why.
+    // Both the leader and the wiped node report the reason.
     eventually("the leader is refused by the wiped node", || async {
         let leader = group.leader().await;
         let trouble = group.raft(leader).status().peers.get(&wiped)?.trouble.clone()?;
         trouble.contains("wiped").then_some(())
     })
     .await;
-    eventually("the wiped node says whom it refused", || async {
+    eventually("the wiped node reports the refused call", || async {
         group.raft(wiped).status().refused.filter(|refused| refused.contains("wiped"))
     })
     .await;
-    assert_eq!(*group.raft(wiped).applied().borrow(), 0, "it was given entries");
+    assert_eq!(*group.raft(wiped).applied().borrow(), 0, "the wiped node received log entries");
 
-    // With one of the two others gone there is no majority: the wiped node must not make one.
+    // With one of the other two nodes down there is no quorum, because the wiped node must not count.
     group.stop(other).await;
-    eventually("no majority without the other", || async {
+    eventually("the leader has no quorum", || async {
         match group.raft(leader).propose(command(11)).await {
             Ok(committed) => panic!("the wiped node helped to commit {committed:?}"),
             Err(error) => (error == ProposeError::NoQuorum).then_some(()),
@@ -42,7 +42,8 @@ async fn a_wiped_node_has_no_vote_under_its_old_id_and_comes_back_under_a_new_on
     })
     .await;
     assert!(group.raft(wiped).leadership().borrow().leader.is_none());
-    // Nor does it found a group of its own, with the others or alone; nor does anybody with it.
+    // The wiped node cannot initialise a new group, with the others or alone, and no other node can
+    // initialise one with it.
     let alone = BTreeMap::from([(wiped, group.raft(wiped).own_info())]);
     for members in [group.members(), alone] {
         let refused = group.raft(wiped).init(members).await;
@@ -50,12 +51,12 @@ async fn a_wiped_node_has_no_vote_under_its_old_id_and_comes_back_under_a_new_on
         assert!(what.contains(&format!("quorate nodes replace {wiped} ")), "{what}");
     }
     group.start(4).await;
-    let strangers = [wiped, 4].map(|id| (id, group.raft(id).own_info()));
-    let refused = group.raft(4).init(BTreeMap::from(strangers)).await;
+    let new_members = [wiped, 4].map(|id| (id, group.raft(id).own_info()));
+    let refused = group.raft(4).init(BTreeMap::from(new_members)).await;
     assert!(refused.is_err_and(|error| error.to_string().contains("wiped")));
     group.start(other).await;
-    let went_on = group.commit(12).await;
-    assert!(went_on.index > before.index);
+    let later = group.commit(12).await;
+    assert!(later.index > before.index);
 
     // The same id with the new directory is refused; a new id is not.
     let leader = group.leader().await;
@@ -73,7 +74,7 @@ async fn a_wiped_node_has_no_vote_under_its_old_id_and_comes_back_under_a_new_on
     assert!(members.voters.contains(&4) && !members.nodes.contains_key(&wiped), "{members:?}");
     assert!(!members.changing);
 
-    // The new one counts: with one of the old ones gone there is a majority.
+    // The new node counts towards the quorum: the group still commits with one of the old nodes down.
     group.stop(other).await;
     let committed = group.commit(20).await;
     group.applied(4, committed.index).await;
@@ -108,14 +109,14 @@ async fn a_learner_follows_then_votes_then_goes() {
         group.raft(1).add_learner(id, info).await.expect("added");
         let committed = group.commit(10 + id).await;
         group.applied(id, committed.index).await;
-        eventually("it has caught up", || async { group.raft(1).make_voter(id).await.ok() }).await;
+        eventually("the learner has caught up", || async { group.raft(1).make_voter(id).await.ok() }).await;
     }
     let members = group.raft(1).membership();
     assert_eq!(members.voters.len(), 3);
     assert!(matches!(group.raft(1).make_voter(2).await, Err(ChangeError::Refused { .. })));
     assert!(matches!(group.raft(1).make_voter(7).await, Err(ChangeError::Refused { .. })));
 
-    // The leader removes itself: somebody else leads, and the group goes on.
+    // The leader removes itself. Another node becomes the leader, and the group keeps working.
     let leader = group.leader().await;
     eventually("the leader is removed", || async {
         match group.raft(leader).remove(leader).await {
@@ -144,7 +145,7 @@ async fn a_node_that_moved_is_found_at_its_new_address() {
     group.start(moved).await;
     let info = group.raft(moved).own_info();
     assert_ne!(group.raft(group.leader().await).membership().nodes[&moved], info);
-    eventually("its address is changed", || async {
+    eventually("the node's address is changed", || async {
         let leader = group.leader().await;
         group.raft(leader).set_addresses(moved, info.clone()).await.ok()
     })
@@ -177,7 +178,7 @@ async fn a_group_is_made_only_of_nodes_that_answer_as_named() {
     group.stop(3).await;
     assert!(matches!(group.raft(1).init(members.clone()).await, Err(InitError::Unreachable { node: 3, .. })));
     group.start(3).await;
-    group.raft(1).init(members).await.expect("nothing had been done before");
+    group.raft(1).init(members).await.expect("the failed attempts changed nothing");
     group.commit(1).await;
     group.stop_all().await;
 }
@@ -196,7 +197,7 @@ async fn a_directory_put_back_from_an_older_copy_does_not_take_the_leader_down()
     let late = group.commit(20).await;
     group.applied(victim, late.index).await;
     let leader = group.leader().await;
-    eventually("the leader knows what it has", || async {
+    eventually("the leader knows that the follower has the entry", || async {
         (group.raft(leader).status().peers.get(&victim)?.matched? >= late.index).then_some(())
     })
     .await;
@@ -205,9 +206,10 @@ async fn a_directory_put_back_from_an_older_copy_does_not_take_the_leader_down()
     fs::remove_dir_all(&data_dir).expect("remove");
     copy_tree(&copy, &data_dir);
     group.start(victim).await;
-    // Either the leader notices that acknowledged entries are gone, or an unplanned election came first and the next
-    // leader, which was never told of them, sends them again. Nobody stops.
-    crate::support::require_eventually("the loss is noticed or mended", || async {
+    // Either the leader notices that acknowledged entries are gone, or an unplanned election happens first
+    // and the next leader, which never saw the acknowledgements, sends them again. In neither case may a node
+    // stop.
+    crate::support::require_eventually("the loss is noticed or repaired", || async {
         let leader = group.leader().await;
         let peer = group.raft(leader).status().peers.remove(&victim)?;
         let noticed = peer.trouble.is_some_and(|trouble| trouble.contains("older copy"));

@@ -1,4 +1,4 @@
-//! Backup, restore, and a group rebuilt from one survivor.
+//! Tests backup, restore, and rebuilding a group from one survivor.
 
 use std::fs;
 
@@ -33,7 +33,7 @@ async fn a_backup_becomes_a_new_group_of_one() {
     assert!(next.index > committed.index && next.term > committed.term);
     assert_eq!(group.raft(7).generation(), 2);
 
-    // It grows again, and joiners adopt its generation.
+    // The group can grow again, and new nodes adopt its generation.
     group.start(8).await;
     let info = group.raft(8).own_info();
     group.raft(7).add_learner(8, info).await.expect("added");
@@ -56,19 +56,30 @@ async fn a_survivor_becomes_a_new_group_that_the_old_one_cannot_touch() {
     assert!(rebuilt.index >= committed.index);
     assert!(rebuilt.kept.as_ref().is_some_and(|kept| kept.join("db").is_file()), "{rebuilt:?}");
     group.start(survivor).await;
-    assert_eq!(group.raft(survivor).read(|state| state.log_time_ms), 15, "everything, edited");
+    assert_eq!(
+        group.raft(survivor).read(|state| state.log_time_ms),
+        15,
+        "the survivor's whole state, with the edit applied"
+    );
     assert_eq!(group.leader().await, survivor);
     let voters = group.raft(survivor).read(|state| state.voters.clone());
-    assert_eq!(voters.into_iter().collect::<Vec<_>>(), [(survivor, rebuilt.incarnation)], "who may judge");
+    assert_eq!(
+        voters.into_iter().collect::<Vec<_>>(),
+        [(survivor, rebuilt.incarnation)],
+        "the survivor is the only voter"
+    );
     let alone = group.commit(20).await;
 
-    // The lost ones turn out alive: they are not believed, and they do not count.
+    // The lost nodes come back. Their calls are rejected, and they do not count towards the quorum.
     let others: Vec<u64> = (1..=3).filter(|id| *id != survivor).collect();
     for id in &others {
         group.start(*id).await;
     }
-    eventually("the old nodes call in vain", || async { group.raft(survivor).status().refused }).await;
-    let next = group.raft(survivor).propose(command(30)).await.expect("still alone, still able");
+    eventually("the survivor rejects calls from the old nodes", || async {
+        group.raft(survivor).status().refused
+    })
+    .await;
+    let next = group.raft(survivor).propose(command(30)).await.expect("the survivor still commits alone");
     assert!(next.index > alone.index && next.term == alone.term);
     for id in &others {
         assert!(
@@ -76,7 +87,7 @@ async fn a_survivor_becomes_a_new_group_that_the_old_one_cannot_touch() {
             "node {id} took an entry of the new group"
         );
         let reused = group.raft(survivor).add_learner(*id, group.raft(*id).own_info()).await;
-        assert!(reused.is_err(), "an old node under its old id");
+        assert!(reused.is_err(), "an old node was accepted under its old id");
     }
     group.stop_all().await;
 }

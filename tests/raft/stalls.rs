@@ -1,4 +1,4 @@
-//! Disks that take nothing for a while.
+//! Tests disks on which syncs stall.
 
 use std::{
     fs::File,
@@ -12,7 +12,7 @@ use quorate::raft::DurableSync;
 
 use crate::support::{Group, eventually};
 
-/// The disk of one node, which can be held.
+/// A node's disk, on which a test can block all syncs.
 #[derive(Default)]
 struct HeldDisk {
     held: Mutex<bool>,
@@ -34,14 +34,14 @@ impl DurableSync for HeldDisk {
     }
 }
 
-/// A short stall is nobody's business: the others have what is committed. One that does not end costs the office, though
-/// heartbeats do not wait for the disk.
+/// A short stall is harmless, because the followers form a quorum. A lasting stall makes the leader step
+/// down, even though its heartbeats do not wait for the disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_stalls_for_good_gives_its_office_up() {
     let disks: Vec<Arc<HeldDisk>> = (0..3).map(|_| Arc::default()).collect();
-    let of_nodes = disks.clone();
+    let node_disks = disks.clone();
     let mut group = Group::running(3, move |options| {
-        options.sync = of_nodes[options.node_id as usize - 1].clone();
+        options.sync = node_disks[options.node_id as usize - 1].clone();
     })
     .await;
     group.commit(10).await;
@@ -56,12 +56,12 @@ async fn a_leader_whose_disk_stalls_for_good_gives_its_office_up() {
         disk.hold(false);
         group.commit(30 + round).await;
     }
-    assert_eq!(group.raft(leader).leadership().borrow().term, term, "short stalls cost the office");
+    assert_eq!(group.raft(leader).leadership().borrow().term, term, "a short stall caused an election");
 
     disk.hold(true);
-    let waits = group.raft(leader).clone();
-    let proposed = tokio::spawn(async move { waits.propose(crate::support::command(40)).await });
-    let next = eventually("another leads", || async {
+    let stalled_leader = group.raft(leader).clone();
+    let proposed = tokio::spawn(async move { stalled_leader.propose(crate::support::command(40)).await });
+    let next = eventually("another node is the leader", || async {
         let next = group.leader().await;
         (next != leader).then_some(next)
     })

@@ -1,4 +1,5 @@
-//! Nodes of a group in this process, each with its own directory, port and (cuttable) links.
+//! Runs a Raft group in this process. Each node has its own directory and port, and the links between nodes
+//! can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -22,10 +23,10 @@ use tonic::server::NamedService;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
-/// Every wait for a fact ends here, and fails.
+/// Timeout for every wait.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A command that leaves a trace and nothing else: log time.
+/// Returns a command that only advances the log time.
 pub fn command(at_ms: u64) -> Command {
     let by = "test".to_owned();
     Command { at_ms, wall_ms: 0, node: 1, term: 0, by, request_id: None, change: Change::Tick }
@@ -51,7 +52,7 @@ pub async fn require_eventually<T, F: Future<Output = Option<T>>>(
     }
 }
 
-/// Links that are down: (from, to). Calls over them are never answered.
+/// The links that are cut, as (from, to) pairs. Calls over them never get a response.
 #[derive(Clone, Default)]
 pub struct Links(Arc<Mutex<BTreeSet<(u64, u64)>>>);
 
@@ -94,14 +95,14 @@ pub struct Group {
     pub folder: TempDir,
     pub links: Links,
     pub nodes: BTreeMap<u64, Node>,
-    /// Where nodes that have no address yet will listen.
+    /// The IP address for nodes that have not been started before.
     pub host: IpAddr,
     addresses: BTreeMap<u64, SocketAddr>,
     tune: Box<dyn Fn(&mut Options) + Send + Sync>,
 }
 
 impl Group {
-    /// Nodes 1 to `size`, opened and served, not initialised.
+    /// Starts nodes 1 to `size` without initialising a group. `tune` adjusts each node's options.
     pub async fn open(size: u64, tune: impl Fn(&mut Options) + Send + Sync + 'static) -> Group {
         let folder = tempfile::tempdir().expect("tempdir");
         let mut group = Group {
@@ -118,7 +119,7 @@ impl Group {
         group
     }
 
-    /// As [`Group::open`], initialised with all nodes as voters, and led.
+    /// Like [`Group::open`], but also initialises the group with all nodes as voters and waits for a leader.
     pub async fn running(size: u64, tune: impl Fn(&mut Options) + Send + Sync + 'static) -> Group {
         let group = Group::open(size, tune).await;
         group.nodes[&1].raft.init(group.members()).await.expect("init");
@@ -161,7 +162,7 @@ impl Group {
         &self.nodes[&id].raft
     }
 
-    /// The next start of node `id` takes any port.
+    /// Makes node `id` listen on a new port when it is next started.
     pub fn forget_address(&mut self, id: u64) {
         self.addresses.remove(&id);
     }
@@ -178,9 +179,10 @@ impl Group {
         self.nodes.iter().map(|(id, node)| (*id, node.raft.own_info())).collect()
     }
 
-    /// The leader that a majority follows: one that can pass a read barrier.
+    /// Waits for a leader that can pass a read barrier, which proves that it has a quorum, and returns its
+    /// id.
     pub async fn leader(&self) -> u64 {
-        eventually("somebody leads", || async {
+        eventually("there is a leader", || async {
             for (id, node) in &self.nodes {
                 if node.raft.leadership().borrow().is_leader && node.raft.read_barrier().await.is_ok() {
                     return Some(*id);
@@ -191,13 +193,15 @@ impl Group {
         .await
     }
 
-    /// Proposes until it is committed, at whoever leads.
+    /// Proposes a command to the current leader, and retries until it is committed.
     pub async fn commit(&self, at_ms: u64) -> Committed {
         eventually("a command is committed", || async {
             let leader = self.leader().await;
             match self.raft(leader).propose(command(at_ms)).await {
                 Ok(committed) => Some(committed),
-                Err(ProposeError::TooLarge { .. } | ProposeError::Encode { .. }) => panic!("not a command"),
+                Err(ProposeError::TooLarge { .. } | ProposeError::Encode { .. }) => {
+                    panic!("the command is too large or cannot be encoded")
+                }
                 Err(_) => None,
             }
         })
