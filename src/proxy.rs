@@ -1,8 +1,9 @@
-//! `quorate proxy`: stands before applications, and leads them to a cluster's primary or replicas.
+//! `quorate proxy`: a TCP proxy that routes applications to a cluster's primary or replicas.
 //!
-//! It watches the nodes by the API that every client has (`watch`), and keeps what they last said (`board`): with all of
-//! them gone the last epoch holds. A connection is led once (`lead`), then its bytes pass as they are (`forward`); only a
-//! change of the primary ends it.
+//! The proxy watches the nodes through the client API (`watch`) and caches what they last reported (`state`),
+//! so it keeps routing to the last known primary when all nodes are down. A connection is routed once
+//! (`connection`), and its bytes are then forwarded unchanged (`forward`). The proxy closes a connection only
+//! when its server is replaced, taken out of service or dead.
 
 mod accept;
 mod board;
@@ -39,29 +40,29 @@ use tonic::{
 use self::{accept::Doors, board::Board, files::FileBudget, listener::Terms, workers::Workers};
 use crate::model::address::Address;
 
-/// Shorter, and a server that is well could seem to be none.
+/// The minimum of `--hold`. With less, a connection to a healthy server could time out.
 const HOLD_MIN: Duration = Duration::from_secs(1);
 /// The longest wait for one response of a node, unless [`Nodes`] sets another.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What it is started with.
+/// The command-line options of the proxy.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Listeners, each `ADDRESS=CLUSTER[:replicas][,OPTION...]`.
     pub listen: Vec<String>,
-    /// A file with more of them, one a line.
+    /// A file with further listeners, one per line.
     pub config: Option<PathBuf>,
-    /// How long a connection waits for a server that takes it.
+    /// How long a client waits for a server to become available.
     pub hold: Duration,
-    /// How many may wait at once.
+    /// The maximum number of clients that wait at once.
     pub held_max: usize,
-    /// Threads that forward; one for each processor if left out.
+    /// The number of forwarding threads. The default is one per CPU.
     pub threads: Option<NonZeroUsize>,
-    /// Where health checks and metrics are answered.
+    /// The address of the HTTP port for health checks and metrics.
     pub http: Option<Address>,
 }
 
-/// A node's name, and the way to it.
+/// A node's name and its gRPC channel.
 pub type Way = (String, Channel);
 
 /// The nodes to watch, and how to call them.
@@ -76,53 +77,53 @@ pub struct Nodes {
 }
 
 /// Runs the proxy without a login. See [`run_with`].
-pub async fn run(options: Options, ways: impl Fn() -> anyhow::Result<Vec<Way>>) -> anyhow::Result<()> {
-    run_with(options, || Ok(Nodes { ways: ways()?, login: None, timeout: DEFAULT_TIMEOUT })).await
+pub async fn run(options: Options, endpoints: impl Fn() -> anyhow::Result<Vec<Way>>) -> anyhow::Result<()> {
+    run_with(options, || Ok(Nodes { ways: endpoints()?, login: None, timeout: DEFAULT_TIMEOUT })).await
 }
 
 /// Runs the proxy until SIGTERM or SIGINT. `nodes` is called again on SIGHUP, because certificates and passwords may have changed.
 pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes>) -> anyhow::Result<()> {
-    let wishes = wish::all(&options.listen, options.config.as_deref())?;
+    let specs = wish::all(&options.listen, options.config.as_deref())?;
     anyhow::ensure!(
-        !wishes.is_empty(),
-        "nothing to listen on; give --listen ADDRESS=CLUSTER, or --config FILE"
+        !specs.is_empty(),
+        "no listeners are configured; pass --listen ADDRESS=CLUSTER or --config FILE"
     );
     anyhow::ensure!(
         options.hold >= HOLD_MIN,
-        "--hold must be at least 1s: to reach a server takes time, too"
+        "--hold must be at least 1s, to leave time for connecting to a server"
     );
     let (mut reload, mut terminate, mut interrupt) =
         (signal(SignalKind::hangup())?, signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     files::raise_limit();
     let (first_nodes, workers) = (nodes()?, Workers::start(options.threads)?);
-    let files = FileBudget::new(wishes.len(), first_nodes.ways.len());
-    let board = Arc::new(Board::default());
-    let terms = Arc::new(Terms::new(options.hold, options.held_max, files));
-    let mut doors = Doors::new(board.clone(), workers, terms.clone());
-    doors.open(wishes).await?;
-    let mut watching = watch::start(&board, first_nodes);
-    tokio::spawn(health::supervise(board.clone(), terms));
-    if let Some(at) = &options.http {
-        http::serve(at, board.clone()).await?;
+    let files = FileBudget::new(specs.len(), first_nodes.ways.len());
+    let state = Arc::new(Board::default());
+    let shared = Arc::new(Terms::new(options.hold, options.held_max, files));
+    let mut listeners = Doors::new(state.clone(), workers, shared.clone());
+    listeners.open(specs).await?;
+    let mut watchers = watch::start(&state, first_nodes);
+    tokio::spawn(health::supervise(state.clone(), shared));
+    if let Some(address) = &options.http {
+        http::serve(address, state.clone()).await?;
     }
     loop {
         tokio::select! {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
             _ = reload.recv() => {
-                let again = async {
-                    let (wishes, nodes) = (wish::all(&options.listen, options.config.as_deref())?, nodes()?);
-                    doors.open(wishes).await?;
+                let reloaded = async {
+                    let (specs, nodes) = (wish::all(&options.listen, options.config.as_deref())?, nodes()?);
+                    listeners.open(specs).await?;
                     anyhow::Ok(nodes)
                 };
-                match again.await.context("the reload is refused, and everything stays as it was") {
-                    Ok(nodes) => watching = watch::start(&board, nodes),
+                match reloaded.await.context("reload failed; the previous configuration stays in effect") {
+                    Ok(nodes) => watchers = watch::start(&state, nodes),
                     Err(error) => tracing::error!("{error:#}"),
                 }
             }
         }
     }
-    drop(watching);
-    doors.close();
+    drop(watchers);
+    listeners.close();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The sockets that applications connect to. On a reload one that is still wished for stays open, with whoever waits there.
+//! The listening sockets. On a reload, a socket that is still configured stays open and keeps its backlog.
 
 use std::{
     fs, io,
@@ -35,16 +35,17 @@ use super::{
     workers::Workers,
 };
 
-/// Connections that the kernel keeps for us.
+/// The maximum number of connections that wait in the kernel to be accepted.
 const BACKLOG: i32 = 4_096;
-/// After an error that will not pass at once: too many open files.
+/// The delay after an `accept` error that is likely to persist, such as too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A listening socket of either kind. tokio's own listeners would bind what they accept to the loop of this thread; as a stream
-/// it can be waited for just as well.
+/// A listening TCP or Unix socket. tokio's listener types would register accepted connections with this
+/// thread's runtime instead of a worker's, so the socket is wrapped as a stream, which is only used to wait
+/// for readiness.
 type Socket = tokio::net::TcpStream;
 
-/// All sockets, and what makes listeners of them.
+/// The set of active listeners and the state needed to start more.
 pub struct Doors {
     board: Arc<Board>,
     workers: Arc<Workers>,
@@ -65,53 +66,55 @@ impl Drop for Door {
 }
 
 impl Doors {
-    /// None yet.
     pub fn new(board: Arc<Board>, workers: Workers, terms: Arc<Terms>) -> Self {
         Self { board, workers: Arc::new(workers), terms, open: Vec::new() }
     }
 
-    /// Opens these, and closes all others. Where one cannot be opened everything stays as it was.
-    pub async fn open(&mut self, wishes: Vec<Wish>) -> anyhow::Result<()> {
+    /// Starts the given listeners and closes all others. If any socket cannot be bound, nothing changes.
+    pub async fn open(&mut self, specs: Vec<Wish>) -> anyhow::Result<()> {
         let mut sockets = Vec::new();
-        for wish in &wishes {
-            let old = self.open.iter().find(|door| door.wish.at == wish.at);
+        for spec in &specs {
+            let old = self.open.iter().find(|bound| bound.wish.at == spec.at);
             sockets.push(match old {
-                Some(door) => door.socket.clone(),
+                Some(bound) => bound.socket.clone(),
                 None => {
                     let socket =
-                        bind(&wish.at).await.with_context(|| format!("cannot listen at {}", wish.at))?;
+                        bind(&spec.at).await.with_context(|| format!("cannot listen on {}", spec.at))?;
                     Arc::new(Socket::from_std(socket.into())?)
                 }
             });
         }
-        let mut before = std::mem::take(&mut self.open);
-        for (wish, socket) in wishes.into_iter().zip(sockets) {
-            let same = before.iter().position(|door| door.wish == wish);
-            let door = same.map(|place| before.swap_remove(place)).unwrap_or_else(|| self.door(wish, socket));
-            self.open.push(door);
+        let mut previous = std::mem::take(&mut self.open);
+        for (spec, socket) in specs.into_iter().zip(sockets) {
+            let unchanged = previous.iter().position(|bound| bound.wish == spec);
+            let bound =
+                unchanged.map(|index| previous.swap_remove(index)).unwrap_or_else(|| self.door(spec, socket));
+            self.open.push(bound);
         }
-        for gone in before.iter().filter(|old| self.open.iter().all(|door| door.wish.at != old.wish.at)) {
-            remove_file(&gone.wish.at);
+        for removed in
+            previous.iter().filter(|old| self.open.iter().all(|bound| bound.wish.at != old.wish.at))
+        {
+            remove_file(&removed.wish.at);
         }
         Ok(())
     }
 
-    fn door(&self, wish: Wish, socket: Arc<Socket>) -> Door {
-        tracing::info!(at = %wish.at, cluster = wish.cluster, to = %wish.to, "listening");
-        let listener = Arc::new(Listener::new(wish.clone(), self.terms.clone()));
+    fn door(&self, spec: Wish, socket: Arc<Socket>) -> Door {
+        tracing::info!(at = %spec.at, cluster = spec.cluster, to = %spec.to, "listening");
+        let listener = Arc::new(Listener::new(spec.clone(), self.terms.clone()));
         self.board.admit(&listener);
         let accepting = tokio::spawn(accept(socket.clone(), listener, self.workers.clone()));
-        Door { wish, socket, accepting }
+        Door { wish: spec, socket, accepting }
     }
 
-    /// Closes all.
+    /// Closes all listeners and removes their Unix socket files.
     pub fn close(self) {
-        self.open.iter().for_each(|door| remove_file(&door.wish.at));
+        self.open.iter().for_each(|bound| remove_file(&bound.wish.at));
     }
 }
 
-fn remove_file(at: &At) {
-    if let At::Unix(path) = at {
+fn remove_file(address: &At) {
+    if let At::Unix(path) = address {
         let _ = fs::remove_file(path);
     }
 }
@@ -119,8 +122,8 @@ fn remove_file(at: &At) {
 /// Accepts clients. While the proxy is at its limit of open files, further clients wait in the kernel's backlog.
 async fn accept(socket: Arc<Socket>, listener: Arc<Listener>, workers: Arc<Workers>) {
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-    let is_file = socket_domain(&*socket) == Ok(AddressFamily::UNIX);
-    // When the clients in the backlog are refused, unless a permit becomes free before.
+    let is_unix = socket_domain(&*socket) == Ok(AddressFamily::UNIX);
+    // The time at which clients in the backlog are refused, unless a permit becomes free first.
     let mut deadline = None;
     loop {
         let accepted = socket.async_io(Interest::READABLE, || {
@@ -128,10 +131,10 @@ async fn accept(socket: Arc<Socket>, listener: Arc<Listener>, workers: Arc<Worke
         });
         let client = match accepted.await {
             Ok(client) => client,
-            // It went away before it was taken.
+            // The client disconnected before it was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(error) => {
-                tracing::warn!(at = %listener.wish.at, "no connection can be taken: {error}");
+                tracing::warn!(at = %listener.wish.at, "cannot accept a connection: {error}");
                 sleep(PAUSE).await;
                 continue;
             }
@@ -142,7 +145,7 @@ async fn accept(socket: Arc<Socket>, listener: Arc<Listener>, workers: Arc<Worke
             continue;
         };
         deadline = None;
-        match is_file {
+        match is_unix {
             true => workers.spawn(serve_file(client, listener.clone(), permit)),
             false => workers.spawn(serve_port(client, listener.clone(), permit)),
         }
@@ -156,7 +159,8 @@ fn refuse(client: &OwnedFd, listener: &Listener) {
     let _ = send(client, &packet::error(packet::TOO_MANY, text), SendFlags::NOSIGNAL);
 }
 
-/// Sockets belong to the loop of the thread that they are made on.
+/// Serves a TCP client. This runs on the worker thread, because a socket is registered with the runtime that
+/// creates it.
 async fn serve_port(client: OwnedFd, listener: Arc<Listener>, permit: FilePermit) {
     let _ = keepalive::enable(&client);
     if let Ok(client) = tokio::net::TcpStream::from_std(client.into()) {
@@ -185,12 +189,13 @@ async fn bind(at: &At) -> anyhow::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Whoever reaches the file may connect: servers ask for passwords. One that nobody listens at any more is replaced.
+/// Binds a Unix socket, replacing a stale socket file. The file is world-writable, because the servers
+/// authenticate clients.
 fn bind_file(path: &Path) -> io::Result<UnixListener> {
-    let is_left =
+    let is_stale =
         || UnixStream::connect(path).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
     let listener = match UnixListener::bind(path) {
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_left() => {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_stale() => {
             fs::remove_file(path)?;
             UnixListener::bind(path)?
         }

@@ -1,4 +1,5 @@
-//! Connections to servers. A server speaks first: until it has, its client may still be led elsewhere.
+//! Connections to servers. In the MySQL protocol the server sends the first packet, so a client can still be
+//! routed to another server until that greeting arrives.
 
 use std::{
     collections::HashMap,
@@ -18,12 +19,13 @@ use tokio::{
 use super::{files::FilePermit, handshake, keepalive, listener::Terms, packet};
 use crate::model::address::Address;
 
-/// How long the addresses behind a name are good.
+/// How long a DNS result is cached.
 const FRESH: Duration = Duration::from_secs(5);
-/// After this a connection attempt starts over, because the kernel repeats it at ever longer intervals.
+/// The timeout of one connection attempt. A new attempt is faster than the kernel's exponential SYN
+/// retransmission.
 const CONNECT_WITHIN: Duration = Duration::from_secs(4);
 
-/// Addresses behind names. Where a name cannot be resolved, the last ones are.
+/// A DNS cache. If a lookup fails, the expired entry is used.
 #[derive(Debug, Default)]
 pub struct Names(Mutex<HashMap<Address, (Instant, Vec<SocketAddr>)>>);
 
@@ -32,11 +34,11 @@ impl Names {
         if let Ok(ip) = server.host.parse() {
             return Ok(vec![SocketAddr::new(ip, server.port)]);
         }
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(server).cloned();
-        if let Some((_, addresses)) = known.as_ref().filter(|(since, _)| since.elapsed() < FRESH) {
+        let cached = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(server).cloned();
+        if let Some((_, addresses)) = cached.as_ref().filter(|(since, _)| since.elapsed() < FRESH) {
             return Ok(addresses.clone());
         }
-        match (lookup_host((server.host.as_str(), server.port)).await, known) {
+        match (lookup_host((server.host.as_str(), server.port)).await, cached) {
             (Ok(found), _) => {
                 let found: Vec<SocketAddr> = found.collect();
                 let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -64,10 +66,10 @@ pub struct Dial {
 }
 
 impl Dial {
-    /// Starts to connect. `permit` is the client's.
-    pub fn start(terms: &Arc<Terms>, server: &Address, introduction: &str, permit: &Arc<FilePermit>) -> Self {
-        let (shared, server, introduction) = (terms.clone(), server.clone(), introduction.to_owned());
-        let task = tokio::spawn(async move { greeted(&shared.names, &server, &introduction).await });
+    /// Starts to connect. `permit` is the client's permit for open files.
+    pub fn start(terms: &Arc<Terms>, server: &Address, proxy_header: &str, permit: &Arc<FilePermit>) -> Self {
+        let (shared, server, proxy_header) = (terms.clone(), server.clone(), proxy_header.to_owned());
+        let task = tokio::spawn(async move { greeted(&shared.names, &server, &proxy_header).await });
         Self { task: Some(task), terms: terms.clone(), permit: permit.clone() }
     }
 
@@ -84,7 +86,8 @@ impl Drop for Dial {
         let Some(mut task) = self.task.take() else { return };
         let (terms, permit) = (self.terms.clone(), self.permit.clone());
         tokio::spawn(async move {
-            // A client that has gone leaves its permit behind. A client that tries another server still needs it.
+            // If the client has disconnected, its permit is reused. If it is trying another server, a new
+            // permit is needed.
             if let Some(_permit) = Arc::into_inner(permit).or_else(|| terms.files.try_acquire())
                 && let Ok(Ok(Ok(greeted))) = timeout(handshake::FINISH_WITHIN, &mut task).await
             {
@@ -95,28 +98,31 @@ impl Drop for Dial {
     }
 }
 
-/// Connects, sends `introduction`, and waits for the server's first packet.
-pub async fn greeted(names: &Names, server: &Address, introduction: &str) -> io::Result<Greeted> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "its name has no address");
+/// Connects, sends `proxy_header` unless it is empty, and waits for the server's first packet.
+pub async fn greeted(names: &Names, server: &Address, proxy_header: &str) -> io::Result<Greeted> {
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     for address in names.resolve(server).await? {
-        match greets(address, introduction).await {
+        match greets(address, proxy_header).await {
             Ok(greeted) => return Ok(greeted),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-async fn greets(address: SocketAddr, introduction: &str) -> io::Result<Greeted> {
+async fn greets(address: SocketAddr, proxy_header: &str) -> io::Result<Greeted> {
     let mut stream = timeout(CONNECT_WITHIN, TcpStream::connect(address)).await??;
     stream.set_nodelay(true)?;
     keepalive::enable(&stream)?;
-    if !introduction.is_empty() {
-        stream.write_all(introduction.as_bytes()).await?;
+    if !proxy_header.is_empty() {
+        stream.write_all(proxy_header.as_bytes()).await?;
     }
     let mut start = [0; 256];
     match stream.peek(&mut start).await? {
-        0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it closes connections at once")),
+        0 => Err(io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            "the server closed the connection without a greeting",
+        )),
         length => Ok(Greeted { stream, refusal: packet::refusal(&start[..length]) }),
     }
 }

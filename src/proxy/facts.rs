@@ -1,39 +1,40 @@
-//! What is known of a cluster, from the words of several nodes that may be late, or come in any order.
+//! The proxy's view of a cluster, merged from reports of several nodes that may arrive late or out of order.
 //!
-//! All nodes share one log, so its index says which word is newer: a node that was cut off cannot lead anybody back to a
-//! primary that was replaced.
+//! Reports are ordered by their Raft log index, so a partitioned node cannot send clients back to a replaced
+//! primary.
 
 use std::collections::BTreeSet;
 
 use crate::model::address::Address;
 
-/// What a node reads of a cluster.
+/// A cluster's state as reported by one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reading {
-    /// Log index that it is of.
+    /// The log index at which the snapshot was taken.
     pub index: u64,
-    /// Id of the cluster.
+    /// The cluster's id.
     pub cluster: String,
-    /// Counts its primaries.
+    /// The primary epoch, which increases with each change of primary.
     pub epoch: u64,
-    /// `None` while two or none are seen.
+    /// `None` if the cluster has no primary or more than one.
     pub primary: Option<Address>,
     /// No recovery or switchover is running.
     pub idle: bool,
-    /// The node hears the primary. Where it does not, nothing tells how far the others are behind.
+    /// The node can reach the primary. Otherwise its replication state and lag of the replicas are
+    /// meaningless.
     pub hears_primary: bool,
-    /// The others.
+    /// All members other than the primary.
     pub replicas: Vec<Replica>,
 }
 
 /// A member that is not the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replica {
-    /// Where.
     pub address: Address,
-    /// By policy.
+    /// The datacenter that the policy assigns to the replica.
     pub datacenter: String,
-    /// A member in good standing: not replaced, quarantined, or another than it was.
+    /// The member is in the normal state: it is not a replaced primary, not quarantined, and its identity has
+    /// not changed.
     pub in_service: bool,
     /// The replica answered the node's last probes.
     pub answers: bool,
@@ -41,31 +42,32 @@ pub struct Replica {
     pub full: bool,
     /// The replica and its intermediate sources answer and replicate, and the replica is not in downtime.
     pub replicates: bool,
-    /// It is no further behind than policy allows.
+    /// The lag is within the policy's limit.
     pub in_time: bool,
     /// The largest lag of the replica and its intermediate sources, in seconds.
     pub lag_s: Option<u64>,
 }
 
 impl Replica {
-    /// As it was judged last, when there was a primary to compare it with. Reads go on without one.
+    /// Copies the replication state and lag from an earlier snapshot, so that reads continue while the
+    /// primary is down.
     fn judge_as(&mut self, before: &[Self]) {
-        if let Some(before) = before.iter().find(|one| one.address == self.address) {
+        if let Some(before) = before.iter().find(|replica| replica.address == self.address) {
             (self.replicates, self.in_time, self.lag_s) = (before.replicates, before.in_time, before.lag_s);
         }
     }
 }
 
-/// What an event says of a cluster's primary.
+/// An event that affects where a cluster's writes are routed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Told {
-    /// Another one is to take writes: the old one is fenced, or out of the nodes' reach.
+    /// A new primary has been chosen. The old one is fenced, or the nodes cannot reach it.
     Promoting(Option<Address>),
-    /// This one takes writes.
+    /// This server is now the writable primary.
     Promoted(Address),
-    /// The attempt is being undone. The old primary may still be read-only.
+    /// The promotion is being rolled back. The old primary may still be read-only.
     Undoing,
-    /// The attempt is over.
+    /// The recovery or switchover has ended.
     Settled,
     /// A switchover is about to make the primary read-only.
     Holding,
@@ -75,22 +77,22 @@ pub enum Told {
     SwitchoverAbandoned,
 }
 
-/// What is known.
+/// The merged state of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Known {
-    /// Id of the cluster; empty while nobody has said anything.
+    /// The cluster's id. Empty until a node has reported on the cluster.
     pub cluster: String,
-    /// Counts its primaries.
+    /// The primary epoch, which increases with each change of primary.
     pub epoch: u64,
-    /// The last one known.
+    /// The last known primary.
     pub primary: Option<Address>,
-    /// The others.
+    /// All members other than the primary.
     pub replicas: Vec<Replica>,
-    /// Log index of the newest word.
+    /// The log index of the newest snapshot or promotion.
     pub index: u64,
-    /// Of the newest `Promoting`.
+    /// The log index of the newest `Promoting` event.
     promoting: u64,
-    /// Of the newest word that no attempt is open.
+    /// The log index of the newest report that no promotion is in progress.
     settled: u64,
     /// The server named by the newest `Promoting`.
     candidate: Option<Address>,
@@ -103,7 +105,7 @@ pub struct Known {
 }
 
 impl Known {
-    /// Whether the old primary is out, and the new one not yet in.
+    /// Returns whether a promotion is in progress, so that neither the old nor the new primary may be used.
     pub fn is_between(&self) -> bool {
         self.promoting > self.settled
     }
@@ -128,30 +130,33 @@ impl Known {
         self.released = self.released.max(index);
     }
 
-    /// Replaces the replicas in a reading that did not answer its node by what is known of them.
-    pub fn fill_gaps(&self, reading: &mut Reading) {
-        for replica in reading.replicas.iter_mut().filter(|replica| !replica.answers) {
+    /// Replaces the replicas that a snapshot's node could not reach with their last known state.
+    pub fn fill_gaps(&self, snapshot: &mut Reading) {
+        for replica in snapshot.replicas.iter_mut().filter(|replica| !replica.answers) {
             if let Some(known) = self.replicas.iter().find(|known| known.address == replica.address) {
                 *replica = Replica { in_service: replica.in_service, ..known.clone() };
             }
         }
     }
 
-    /// Takes a reading, unless something newer is known; whether it was taken. One that a majority stands behind, asked for
-    /// when `surely` was the newest index, can only be older where the log is another: the group was restored, or made anew.
-    pub fn read(&mut self, reading: Reading, surely: Option<u64>) -> bool {
-        if reading.index < self.index {
-            if surely != Some(self.index) {
+    /// Applies a snapshot unless newer state is known. Returns whether it was applied.
+    ///
+    /// For a linearizable read, `linearizable_after` is the highest index known when the read was sent. If
+    /// such a read returns an older index, the Raft group has been restored or recreated, and the view starts
+    /// over.
+    pub fn read(&mut self, snapshot: Reading, linearizable_after: Option<u64>) -> bool {
+        if snapshot.index < self.index {
+            if linearizable_after != Some(self.index) {
                 return false;
             }
             *self = Self::default();
         }
-        let Reading { index, cluster, epoch, mut primary, idle, hears_primary, mut replicas } = reading;
-        let same = (&cluster, epoch) == (&self.cluster, self.epoch);
-        if idle || !same {
+        let Reading { index, cluster, epoch, mut primary, idle, hears_primary, mut replicas } = snapshot;
+        let same_epoch = (&cluster, epoch) == (&self.cluster, self.epoch);
+        if idle || !same_epoch {
             self.settle(index);
         }
-        if same {
+        if same_epoch {
             primary = primary.or(self.primary.take());
         }
         if !hears_primary {
@@ -161,9 +166,9 @@ impl Known {
         true
     }
 
-    /// Takes what an event of that index says.
-    pub fn hear(&mut self, index: u64, told: Told) {
-        match told {
+    /// Applies the event at this log index.
+    pub fn hear(&mut self, index: u64, event: Told) {
+        match event {
             Told::Promoting(candidate) if index >= self.promoting => {
                 (self.promoting, self.candidate) = (index, candidate)
             }
@@ -210,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_cut_off_leads_nobody_back() {
+    fn stale_reports_do_not_restore_the_old_primary() {
         let mut known = known();
         known.read(reading(20, 2, 2), None);
         known.read(reading(15, 1, 1), None);
@@ -220,16 +225,16 @@ mod tests {
     }
 
     #[test]
-    fn another_log_counts_anew() {
+    fn an_older_linearizable_snapshot_resets_the_view() {
         let mut known = known();
-        // Somebody else has told something newer since it was asked for.
+        // Another node reported a newer index after this read was sent.
         assert!(!known.read(reading(3, 1, 3), Some(9)));
         assert!(known.read(reading(3, 1, 3), Some(10)));
         assert_eq!((known.primary, known.index), (Some(db(3)), 3));
     }
 
     #[test]
-    fn replicas_of_a_dead_primary_are_as_good_as_they_were() {
+    fn replicas_keep_their_state_while_the_primary_is_down() {
         let replica = |in_time| {
             let (address, datacenter) = (db(2), String::new());
             Replica {
@@ -248,17 +253,17 @@ mod tests {
         let without = Reading { hears_primary: false, replicas: vec![replica(false)], ..reading(12, 1, 1) };
         known.read(without, None);
         assert_eq!(known.replicas, [replica(true)]);
-        // Two primaries are seen, and the group has chosen none: the last one it chose holds.
+        // With two writable servers the node reports no primary, and the last known one stays in use.
         known.read(Reading { primary: None, ..reading(13, 1, 1) }, None);
         assert_eq!(known.primary, Some(db(1)));
     }
 
     #[test]
-    fn between_two_primaries_there_is_none() {
+    fn no_primary_is_used_during_a_promotion() {
         let mut known = known();
         known.hear(12, Told::Promoting(None));
         assert!(known.is_between());
-        // Another node, that has not heard of it yet.
+        // A snapshot from a node that has not applied the event yet.
         known.read(reading(11, 1, 1), None);
         assert!(known.is_between());
         known.read(Reading { idle: false, ..reading(12, 1, 1) }, None);
@@ -266,7 +271,7 @@ mod tests {
         known.hear(13, Told::Promoted(db(2)));
         assert!(!known.is_between());
         assert_eq!((known.primary.clone(), known.epoch), (Some(db(2)), 2));
-        // The same from a node that is late.
+        // The same events arrive again from a lagging node.
         known.hear(12, Told::Promoting(None));
         known.hear(13, Told::Promoted(db(2)));
         assert!(!known.is_between());
@@ -274,19 +279,19 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_that_was_given_up_leaves_the_old_primary() {
+    fn an_aborted_promotion_keeps_the_old_primary() {
         let mut known = known();
         known.hear(12, Told::Promoting(None));
         known.hear(14, Told::Settled);
         assert_eq!((known.is_between(), known.primary.clone()), (false, Some(db(1))));
-        // Its end was missed: the next reading tells.
+        // If the final event is missed, the next snapshot ends the promotion.
         known.hear(16, Told::Promoting(None));
         known.read(reading(20, 1, 1), None);
         assert!(!known.is_between());
     }
 
     #[test]
-    fn a_switchover_that_never_ends_leads_back_to_the_old_primary() {
+    fn an_abandoned_switchover_routes_to_the_old_primary() {
         let mut known = known();
         known.hear(11, Told::Holding);
         known.hear(12, Told::Promoting(Some(db(2))));

@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Files kept free for the HTTP port, name lookups, probes and reloads. A hundredth of the limit is added.
 const RESERVE: usize = 16;
 
-/// The right to two open files: a client's socket and its server's.
+/// A permit for two file descriptors: the client's socket and the server's.
 pub type FilePermit = OwnedSemaphorePermit;
 
 /// The number of clients that can be served at once.
@@ -16,7 +16,8 @@ pub type FilePermit = OwnedSemaphorePermit;
 pub struct FileBudget(Arc<Semaphore>);
 
 impl FileBudget {
-    /// Shares out the files that are not open yet, less those for this many listeners and nodes.
+    /// Computes the budget from the unused file descriptors, minus a reserve for this many listeners and
+    /// nodes.
     pub fn new(listeners: usize, nodes: usize) -> Self {
         let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
@@ -24,7 +25,7 @@ impl FileBudget {
         // A listener also holds the client that waits for a permit, and a reload connects to each node a second time.
         let reserved = open + RESERVE + limit / 100 + 2 * (listeners + nodes);
         let clients = (limit.saturating_sub(reserved) / 2).max(1);
-        tracing::info!(limit, clients, "the limit of open files allows this many clients at once");
+        tracing::info!(limit, clients, "maximum number of clients, derived from the limit of open files");
         Self(Arc::new(Semaphore::new(clients)))
     }
 
@@ -43,6 +44,6 @@ impl FileBudget {
 pub fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!("the number of open files stays at {:?}: {error}", limit.current);
+        tracing::warn!("cannot raise the limit of open files above {:?}: {error}", limit.current);
     }
 }

@@ -1,7 +1,8 @@
-//! Bytes from a client to its server and back, as they are, until both have said all.
+//! Copies bytes unchanged between a client and its server until the connection closes.
 //!
-//! All connections of a thread share one buffer: what was read is written at once, and only what the other side does not
-//! take is kept for it. An idle connection so costs its two sockets, and the buffer stays in the processor's cache.
+//! All connections of a thread share one buffer. Data is written as soon as it is read, and only what the
+//! receiver cannot take yet is copied aside. An idle connection therefore costs only its two sockets, and the
+//! buffer stays in the CPU cache.
 
 use std::{
     cell::RefCell,
@@ -17,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::live::Traffic;
 
-/// Read at once, at most.
+/// The maximum size of one read.
 const BUFFER: usize = 64 << 10;
 /// The time within which a server starts to run a request. Setting `read_only` waits for statements that are running.
 pub const REQUEST_STARTS_WITHIN: Duration = Duration::from_millis(100);
@@ -26,15 +27,15 @@ thread_local! {
     static BUFFER_OF_THREAD: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER]);
 }
 
-/// One direction.
+/// The state of one direction of a connection.
 #[derive(Debug, Default)]
 struct Flow {
-    /// What the receiver has not taken yet, from `taken` on.
+    /// Bytes that the receiver could not take yet. The first `written` of them have been sent since.
     kept: Vec<u8>,
     taken: usize,
-    /// The sender has said all.
+    /// The sender has closed its side.
     ended: bool,
-    /// So far.
+    /// The total number of bytes read from the sender.
     bytes: u64,
 }
 
@@ -47,7 +48,8 @@ pub enum End {
     Drained,
 }
 
-/// Forwards until one side breaks, or the server has said all, or the client has and then the server.
+/// Forwards until an I/O error occurs or the server closes. If the client closes first, the server may still
+/// respond.
 ///
 /// If the client leaves without having sent anything, the server's connection stays open for the caller to finish the handshake.
 ///
@@ -64,8 +66,9 @@ where
     poll_fn(|context| {
         let draining = traffic.drain.is_requested(context);
         let (up_before, down_before) = (up.bytes, down.bytes);
-        let asked = if draining { up.poll_kept(context, server) } else { up.poll(context, client, server) };
-        let answered = down.poll(context, server, client);
+        let upstream =
+            if draining { up.poll_kept(context, server) } else { up.poll(context, client, server) };
+        let downstream = down.poll(context, server, client);
         traffic.up.store(up.bytes, Relaxed);
         traffic.down.store(down.bytes, Relaxed);
         if down.bytes > down_before {
@@ -73,16 +76,18 @@ where
         } else if up.bytes > up_before {
             unanswered_since = Some(Instant::now());
         }
-        if let Poll::Ready(Err(error)) = asked {
+        if let Poll::Ready(Err(error)) = upstream {
             return Poll::Ready(Err(error));
         }
-        // A server that has said all reads no more. One whose client has may still work, and answer.
-        if answered?.is_ready() || up.ended && up.bytes == 0 {
+        // EOF from the server ends the connection. After EOF from the client, the server may still send a
+        // response.
+        if downstream?.is_ready() || up.ended && up.bytes == 0 {
             return Poll::Ready(Ok(End::Closed));
         }
         if draining {
             let is_answered = unanswered_since.is_none() && down.kept.is_empty();
-            // Some requests have no response, such as closing a prepared statement. The next request shows that.
+            // Some requests have no response, such as closing a prepared statement. A further request from
+            // the client shows that the last one is complete.
             if is_answered || !up.ended && has_input(context, client) {
                 return Poll::Ready(Ok(End::Drained));
             }
@@ -95,13 +100,13 @@ where
     .await
 }
 
-/// Returns whether the client has sent something or has left. What it sent is lost.
+/// Returns whether the client has sent data or disconnected. The byte that is read is discarded.
 fn has_input(context: &mut Context<'_>, client: &mut (impl AsyncRead + Unpin)) -> bool {
     Pin::new(client).poll_read(context, &mut ReadBuf::new(&mut [0])).is_ready()
 }
 
 impl Flow {
-    /// Until the sender has said all, and the receiver knows it.
+    /// Copies data until the sender closes, then shuts down the receiver's side unless nothing was ever sent.
     fn poll(
         &mut self,
         context: &mut Context<'_>,
@@ -132,7 +137,7 @@ impl Flow {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads once, and writes what came.
+    /// Reads once and writes the data, keeping whatever the receiver cannot take yet.
     fn poll_fresh(
         &mut self,
         context: &mut Context<'_>,
@@ -147,7 +152,7 @@ impl Flow {
         self.bytes += rest.len() as u64;
         while !rest.is_empty() {
             match write(context, to, rest) {
-                Poll::Ready(taken) => rest = &rest[taken?..],
+                Poll::Ready(written) => rest = &rest[written?..],
                 Poll::Pending => {
                     self.kept = rest.to_vec();
                     return Poll::Pending;
@@ -165,7 +170,7 @@ fn write(
 ) -> Poll<io::Result<usize>> {
     match ready!(Pin::new(to).poll_write(context, bytes))? {
         0 => Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-        taken => Poll::Ready(Ok(taken)),
+        written => Poll::Ready(Ok(written)),
     }
 }
 
@@ -175,39 +180,40 @@ mod tests {
 
     use super::*;
 
-    /// More than both buffers hold, both ways at once, through a pipe that takes little at a time.
+    /// Sends more than the buffers hold, in both directions at once, through pipes with a small capacity.
     #[tokio::test]
-    async fn every_byte_passes_in_order_and_both_ends_hear_of_the_end() {
-        let (mut client, mut near) = duplex(1_000);
-        let (mut far, mut server) = duplex(777);
-        let question: Vec<u8> = (0..300_000u32).map(|n| (n % 251) as u8).collect();
-        let answer: Vec<u8> = question.iter().rev().copied().collect();
+    async fn forwards_all_bytes_in_order_and_propagates_eof() {
+        let (mut client, mut client_side) = duplex(1_000);
+        let (mut server_side, mut server) = duplex(777);
+        let request: Vec<u8> = (0..300_000u32).map(|n| (n % 251) as u8).collect();
+        let response: Vec<u8> = request.iter().rev().copied().collect();
         let traffic = Traffic::default();
-        let passing = forward(&mut near, &mut far, &traffic);
-        let (asked, answered) = (question.clone(), answer.clone());
-        let ask = async {
+        let forwarding = forward(&mut client_side, &mut server_side, &traffic);
+        let (request_copy, response_copy) = (request.clone(), response.clone());
+        let run_client = async {
             let (mut read, mut write) = tokio::io::split(&mut client);
-            let mut heard = Vec::new();
-            let say = async {
-                write.write_all(&asked).await.unwrap();
+            let mut received = Vec::new();
+            let send = async {
+                write.write_all(&request_copy).await.unwrap();
                 write.shutdown().await.unwrap();
             };
-            let (_, read) = tokio::join!(say, read.read_to_end(&mut heard));
+            let (_, read) = tokio::join!(send, read.read_to_end(&mut received));
             read.unwrap();
-            heard
+            received
         };
-        let serve = async {
+        let run_server = async {
             let (mut read, mut write) = tokio::io::split(&mut server);
-            let mut heard = Vec::new();
-            let (said, read) = tokio::join!(write.write_all(&answered), read.read_to_end(&mut heard));
-            said.unwrap();
+            let mut received = Vec::new();
+            let (written, read) =
+                tokio::join!(write.write_all(&response_copy), read.read_to_end(&mut received));
+            written.unwrap();
             read.unwrap();
             write.shutdown().await.unwrap();
-            heard
+            received
         };
-        let (passed, heard_back, heard) = tokio::join!(passing, ask, serve);
-        passed.unwrap();
-        assert!(heard == question && heard_back == answer);
+        let (forwarded, client_received, received) = tokio::join!(forwarding, run_client, run_server);
+        forwarded.unwrap();
+        assert!(received == request && client_received == response);
         assert_eq!(traffic.read(), (300_000, 300_000));
     }
 }

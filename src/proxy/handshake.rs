@@ -14,16 +14,16 @@ use super::packet::{ERROR, frame};
 
 /// The user name that appears in the server's log.
 const USER: &str = "quorate-proxy-unused-connection";
-/// The longest time that a server gets to deny the login.
+/// How long the server gets to deny the login.
 pub const FINISH_WITHIN: Duration = Duration::from_secs(10);
-/// The most packets that a server may send before it denies the login.
+/// The maximum number of packets to read before the server denies the login.
 const PACKETS_MAX: usize = 6;
 /// `CLIENT_LONG_PASSWORD`, `CLIENT_PROTOCOL_41`, `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH`.
 const CAPABILITIES: u32 = 0x1 | 0x200 | 0x8000 | 0x8_0000;
 const UTF8MB4: u8 = 45;
 const COM_QUIT: u8 = 1;
 
-/// Attempts a login and closes the connection. The greeting may have been read from it or not.
+/// Attempts a login and closes the connection. The server's greeting may or may not have been read already.
 pub async fn finish(mut server: impl AsyncRead + AsyncWrite + Unpin) {
     let _ = timeout(FINISH_WITHIN, attempt_login(&mut server)).await;
 }

@@ -26,7 +26,7 @@ use crate::model::address::Address;
 
 /// How often probes are started and stopped.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
-/// The silence after which a replica counts as unreachable.
+/// How long a replica may take to send its greeting before it counts as unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval for a replica that greets the proxy but does not answer the nodes.
@@ -46,54 +46,54 @@ impl FailingReplicas {
         self.lock().insert(server.clone());
     }
 
-    /// Returns their addresses.
+    /// Returns the addresses of the failing replicas.
     pub fn list(&self) -> Vec<Address> {
         self.lock().iter().cloned().collect()
     }
 }
 
-/// Keeps one probe running for each replica that is in doubt.
-pub async fn supervise(board: Arc<Board>, terms: Arc<Terms>) {
+/// Keeps one probe running for each replica that has failed an attempt or does not answer the nodes.
+pub async fn supervise(state: Arc<Board>, shared: Arc<Terms>) {
     let mut probes: BTreeMap<Address, JoinHandle<()>> = BTreeMap::new();
     loop {
         sleep(REVIEW_INTERVAL).await;
-        let answers_nodes = board.replicas();
-        let mut in_doubt = {
-            let mut failing = terms.failing.lock();
+        let answers_nodes = state.replicas();
+        let mut suspects = {
+            let mut failing = shared.failing.lock();
             failing.retain(|server| answers_nodes.contains_key(server));
             failing.clone()
         };
-        in_doubt.extend(answers_nodes.into_iter().filter(|(_, answers)| !answers).map(|(server, _)| server));
-        for (server, probe) in probes.extract_if(.., |server, _| !in_doubt.contains(server)) {
+        suspects.extend(answers_nodes.into_iter().filter(|(_, answers)| !answers).map(|(server, _)| server));
+        for (server, probe) in probes.extract_if(.., |server, _| !suspects.contains(server)) {
             probe.abort();
-            board.set_unreachable(&server, false);
+            state.set_unreachable(&server, false);
         }
-        for server in in_doubt {
-            let start = || tokio::spawn(probe(server.clone(), board.clone(), terms.clone()));
+        for server in suspects {
+            let start = || tokio::spawn(probe(server.clone(), state.clone(), shared.clone()));
             probes.entry(server.clone()).or_insert_with(start);
         }
     }
 }
 
-async fn probe(server: Address, board: Arc<Board>, terms: Arc<Terms>) {
+async fn probe(server: Address, state: Arc<Board>, shared: Arc<Terms>) {
     loop {
-        let mut attempt = pin!(dial::greeted(&terms.names, &server, ""));
+        let mut attempt = pin!(dial::greeted(&shared.names, &server, ""));
         let result = match timeout(UNREACHABLE_AFTER, &mut attempt).await {
             Ok(result) => result,
             Err(_) => {
-                terms.failing.insert(&server);
-                board.set_unreachable(&server, true);
+                shared.failing.insert(&server);
+                state.set_unreachable(&server, true);
                 // A frozen server would count every abandoned attempt against `max_connect_errors` when it thaws.
                 attempt.await
             }
         };
-        board.set_unreachable(&server, result.as_ref().is_err_and(|error| is_unreachable(error.kind())));
+        state.set_unreachable(&server, result.as_ref().is_err_and(|error| is_unreachable(error.kind())));
         if let Ok(Greeted { stream, refusal: None }) = result {
             handshake::finish(stream).await;
-            terms.failing.lock().remove(&server);
+            shared.failing.lock().remove(&server);
             sleep(RECHECK_INTERVAL).await;
         } else {
-            terms.failing.insert(&server);
+            shared.failing.insert(&server);
             sleep(RETRY_INTERVAL).await;
         }
     }

@@ -13,10 +13,10 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long clients keep waiting for a decided switchover after its hold has expired.
 const ABANDON_AFTER: Duration = Duration::from_secs(10);
 
-/// Serves a node's requests to hold clients. Returns if the node's release does not send any.
-pub async fn serve(node: &Node, board: &Arc<Board>) {
+/// Serves a node's requests to hold clients. Returns if the node's version does not support holds.
+pub async fn serve(node: &Node, state: &Arc<Board>) {
     loop {
-        match subscribe(node, board).await {
+        match subscribe(node, state).await {
             Ok(()) => {}
             Err(status) if status.code() == Code::Unimplemented => return,
             Err(status) => {
@@ -28,21 +28,21 @@ pub async fn serve(node: &Node, board: &Arc<Board>) {
 }
 
 /// Serves requests until the subscription must be renewed, because the id of a cluster has become known.
-async fn subscribe(node: &Node, board: &Arc<Board>) -> Result<(), Status> {
-    let clusters = board.primary_names_and_ids();
+async fn subscribe(node: &Node, state: &Arc<Board>) -> Result<(), Status> {
+    let clusters = state.primary_names_and_ids();
     let mut holds = node.watch_holds(clusters.clone()).await?;
     loop {
         tokio::select! {
             biased;
             hold = holds.message() => {
-                let hold = hold?.ok_or_else(|| Status::unavailable("the node closed it"))?;
+                let hold = hold?.ok_or_else(|| Status::unavailable("the node closed the stream"))?;
                 // The hold must expire even if this node is lost.
-                tokio::spawn(expire(hold.clone(), board.clone()));
-                board.hear(&hold.cluster, hold.recovery, &Told::Holding);
-                tokio::spawn(confirm(hold, node.clone(), board.clone()));
+                tokio::spawn(expire(hold.clone(), state.clone()));
+                state.hear(&hold.cluster, hold.recovery, &Told::Holding);
+                tokio::spawn(confirm(hold, node.clone(), state.clone()));
             }
             () = sleep(RETRY_INTERVAL) => {
-                if board.primary_names_and_ids() != clusters {
+                if state.primary_names_and_ids() != clusters {
                     return Ok(());
                 }
             }
@@ -50,10 +50,10 @@ async fn subscribe(node: &Node, board: &Arc<Board>) -> Result<(), Status> {
     }
 }
 
-/// Confirms the hold once no request is on its way to the primary any more.
-async fn confirm(hold: pb::Hold, node: Node, board: Arc<Board>) {
+/// Confirms the hold once no request is in flight to the primary.
+async fn confirm(hold: pb::Hold, node: Node, state: Arc<Board>) {
     let deadline = Instant::now() + REQUEST_STARTS_WITHIN;
-    while !board.is_drained(&hold.cluster) && Instant::now() < deadline {
+    while !state.is_drained(&hold.cluster) && Instant::now() < deadline {
         sleep_until(deadline.min(Instant::now() + DRAIN_POLL_INTERVAL)).await;
     }
     if let Err(status) = node.confirm_hold(hold.ticket).await {
@@ -62,9 +62,9 @@ async fn confirm(hold: pb::Hold, node: Node, board: Arc<Board>) {
 }
 
 /// Releases the clients if the nodes are lost in the middle of the switchover. The fence keeps this safe.
-async fn expire(hold: pb::Hold, board: Arc<Board>) {
+async fn expire(hold: pb::Hold, state: Arc<Board>) {
     sleep(Duration::from_millis(hold.expires_in_ms)).await;
-    board.hear(&hold.cluster, hold.recovery, &Told::HoldExpired);
+    state.hear(&hold.cluster, hold.recovery, &Told::HoldExpired);
     sleep(ABANDON_AFTER).await;
-    board.hear(&hold.cluster, hold.recovery, &Told::SwitchoverAbandoned);
+    state.hear(&hold.cluster, hold.recovery, &Told::SwitchoverAbandoned);
 }

@@ -1,4 +1,4 @@
-//! A port for those who watch the proxy: health checks, and figures as Prometheus reads them.
+//! The proxy's HTTP port: health checks and Prometheus metrics.
 
 use std::{
     collections::BTreeMap,
@@ -18,29 +18,31 @@ use crate::{
     wire::metrics::{CONTENT_TYPE, Scrape},
 };
 
-/// Answers until it is aborted.
-pub async fn serve(at: &Address, board: Arc<Board>) -> anyhow::Result<JoinHandle<()>> {
-    let socket = TcpListener::bind((at.host.as_str(), at.port)).await;
-    let socket = socket.with_context(|| format!("cannot listen at {at}"))?;
-    let answers = Router::new()
+/// Binds the port and serves it until the returned task is aborted.
+pub async fn serve(address: &Address, board: Arc<Board>) -> anyhow::Result<JoinHandle<()>> {
+    let socket = TcpListener::bind((address.host.as_str(), address.port)).await;
+    let socket = socket.with_context(|| format!("cannot listen on {address}"))?;
+    let router = Router::new()
         .route("/health/live", get(|| async { "alive\n" }))
         .route("/health/ready", get(ready))
         .route("/metrics", get(metrics))
         .with_state(board);
     Ok(tokio::spawn(async move {
-        if let Err(error) = axum::serve(socket, answers).await {
-            tracing::error!("the HTTP port is closed: {error}");
+        if let Err(error) = axum::serve(socket, router).await {
+            tracing::error!("the HTTP server stopped: {error}");
         }
     }))
 }
 
-/// Ready is a proxy that can lead a client of each listener somewhere now.
+/// Reports ready if every listener currently has a server to route to.
 async fn ready(State(board): State<Arc<Board>>) -> (StatusCode, String) {
-    let lost = board.listeners().into_iter().filter(|one| one.route().borrow().groups.is_empty());
-    let lost: Vec<String> = lost.map(|one| format!("{} leads nowhere now\n", one.wish.at)).collect();
-    match lost.is_empty() {
+    let unavailable =
+        board.listeners().into_iter().filter(|listener| listener.route().borrow().groups.is_empty());
+    let unavailable: Vec<String> =
+        unavailable.map(|listener| format!("{} has no server available\n", listener.wish.at)).collect();
+    match unavailable.is_empty() {
         true => (StatusCode::OK, "ready\n".to_owned()),
-        false => (StatusCode::SERVICE_UNAVAILABLE, lost.concat()),
+        false => (StatusCode::SERVICE_UNAVAILABLE, unavailable.concat()),
     }
 }
 
@@ -90,13 +92,13 @@ fn scrape(board: &Board) -> Scrape {
             "Connections that were routed to a server.",
             totals.routed,
         );
-        let help = "Connections that no server took in time.";
+        let help = "Connections refused because no server was available in time or a limit was reached.";
         counter("quorate_proxy_refused_connections_total", help, totals.refused);
         let help = "Connections closed because their server was replaced or is dead.";
         counter("quorate_proxy_ended_connections_total", help, totals.ended);
         counter("quorate_proxy_received_bytes_total", "Bytes from clients.", totals.received);
         counter("quorate_proxy_sent_bytes_total", "Bytes to clients.", totals.sent);
-        let help = "Connections that wait for a server.";
+        let help = "Connections waiting for a server.";
         scrape.gauge("quorate_proxy_waiting_connections", help, &labels, totals.waiting as f64);
         for (server, count) in &totals.open {
             let labels = [labels[0], labels[1], ("server", server.as_str())];
@@ -104,12 +106,13 @@ fn scrape(board: &Board) -> Scrape {
         }
     }
     for (cluster, epoch) in board.epochs() {
-        let help = "Counts the cluster's primaries.";
+        let help = "Primary epoch of the cluster; increases with each change of primary.";
         scrape.gauge("quorate_proxy_primary_epoch", help, &[("cluster", &cluster)], epoch as f64);
     }
-    for (node, seen) in board.nodes() {
-        let (help, heard) = ("Whether the node is watched now.", u8::from(seen != Seen::Lost));
-        scrape.gauge("quorate_proxy_node_heard", help, &[("node", &node)], heard.into());
+    for (node, health) in board.nodes() {
+        let (help, is_connected) =
+            ("Whether the proxy is connected to the node.", u8::from(health != Seen::Lost));
+        scrape.gauge("quorate_proxy_node_heard", help, &[("node", &node)], is_connected.into());
     }
     scrape
 }
