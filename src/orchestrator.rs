@@ -1,5 +1,6 @@
-//! The words of orchestrator, for the scripts and dashboards that know them: `/api/...` on the HTTP port, and its commands by the
-//! name of the program. All of it is asked of the group by `quorate.v1`; nothing is decided here.
+//! Compatibility with orchestrator for existing scripts and dashboards: its `/api/...` endpoints on the HTTP
+//! port, and its commands when the program is run under its name. Each request is translated into
+//! `quorate.v1` calls; this module makes no decisions.
 
 mod analysis;
 mod asked;
@@ -34,50 +35,50 @@ pub use self::{
     instead::{is_unsupported, is_word},
 };
 
-/// Answers one request.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Answer {
-    let mut answer = respond(group, asked).await.unwrap_or_else(|failed| Answer::failed(&failed));
+/// Handles one request and returns the complete response, which may describe an error.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Answer {
+    let mut answer = respond(group, request).await.unwrap_or_else(|failed| Answer::failed(&failed));
     complete(group, &mut answer.body).await;
     answer
 }
 
 /// Carries out one request. The response lacks the fields that [`complete`] fills in.
-pub async fn respond(group: &dyn Group, asked: &Asked) -> Result<Answer, Failed> {
-    if let Some(unsupported) = instead::unsupported(&asked.word) {
+pub async fn respond(group: &dyn Group, request: &Asked) -> Result<Answer, Failed> {
+    if let Some(unsupported) = instead::unsupported(&request.word) {
         return Err(unsupported);
     }
-    parameters::check(asked)?;
-    find(group, asked).await.unwrap_or_else(|| Err(instead::unknown(asked)))
+    parameters::check(request)?;
+    find(group, request).await.unwrap_or_else(|| Err(instead::unknown(request)))
 }
 
-/// Each part knows its own words.
-async fn find(group: &dyn Group, asked: &Asked) -> Option<done::Told> {
-    if let Some(told) = clusters::answer(group, asked).await {
-        return Some(told);
+/// Offers the request to each module in turn. Returns `None` if none has the endpoint.
+async fn find(group: &dyn Group, request: &Asked) -> Option<done::Told> {
+    if let Some(result) = clusters::answer(group, request).await {
+        return Some(result);
     }
-    if let Some(told) = moves::answer(group, asked).await {
-        return Some(told);
+    if let Some(result) = moves::answer(group, request).await {
+        return Some(result);
     }
-    if let Some(told) = roles::answer(group, asked).await {
-        return Some(told);
+    if let Some(result) = roles::answer(group, request).await {
+        return Some(result);
     }
-    if let Some(told) = settings::answer(group, asked).await {
-        return Some(told);
+    if let Some(result) = settings::answer(group, request).await {
+        return Some(result);
     }
-    if let Some(told) = maintenance::answer(group, asked).await {
-        return Some(told);
+    if let Some(result) = maintenance::answer(group, request).await {
+        return Some(result);
     }
-    if let Some(told) = policy::answer(group, asked).await {
-        return Some(told);
+    if let Some(result) = policy::answer(group, request).await {
+        return Some(result);
     }
-    if let Some(told) = tags::answer(group, asked).await {
-        return Some(told);
+    if let Some(result) = tags::answer(group, request).await {
+        return Some(result);
     }
-    if let Some(told) = history::answer(group, asked).await {
-        return Some(told);
+    if let Some(result) = history::answer(group, request).await {
+        return Some(result);
     }
-    if let Some(told) = nodes::answer(group, asked).await {
-        return Some(told);
+    if let Some(result) = nodes::answer(group, request).await {
+        return Some(result);
     }
-    instead::answer(asked)
+    instead::answer(request)
 }

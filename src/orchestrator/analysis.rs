@@ -1,4 +1,5 @@
-//! What is wrong, by orchestrator's names. What it had no name for keeps Quorate's.
+//! Reports problems in the format of orchestrator's replication analysis. A problem without an equivalent
+//! keeps Quorate's code.
 
 use std::collections::BTreeSet;
 
@@ -11,17 +12,18 @@ use super::{
 };
 use crate::{model::server::names_a_binlog_server, proto::v1 as pb};
 
-/// What orchestrator tells by `/api/problems` alone: who is called at night for any line of an analysis is not for these.
+/// Problems that orchestrator reports only in `/api/problems`. They are omitted here, because users page on
+/// any analysis entry.
 const OF_ONE_REPLICA: [&str; 3] = ["UnreachableReplica", "StoppedReplica", "LaggingReplica"];
 
-/// Problems of a cluster, or of one of its servers.
+/// Returns the analysis entries of a cluster, or of one of its servers.
 pub fn of(cluster: &pb::Cluster, server: Option<&str>) -> Vec<Value> {
     let wanted = |problem: &&pb::Problem| server.is_none_or(|server| server == subject(cluster, problem));
     let analysed = cluster.problems.iter().filter(|problem| !OF_ONE_REPLICA.contains(&problem.code.as_str()));
     analysed.filter(wanted).map(|problem| one(cluster, problem)).collect()
 }
 
-/// Whom it is about: the primary, where it is about the cluster.
+/// Returns the server that a problem concerns, or the primary for a problem of the whole cluster.
 fn subject(cluster: &pb::Cluster, problem: &pb::Problem) -> String {
     match problem.server.as_str() {
         "" => fleet::name(cluster),
@@ -35,8 +37,10 @@ fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
     let replicas: Vec<&pb::Member> =
         member.map(|member| fleet::replicas(cluster, member).collect()).unwrap_or_default();
     let keys: Vec<Value> = replicas.iter().map(|replica| key(&replica.address)).collect();
-    let count = |is: &dyn Fn(&pb::Member) -> bool| replicas.iter().filter(|replica| is(replica)).count();
-    // It told failures from what is only unwise about the structure, by the ends of their names.
+    let count = |predicate: &dyn Fn(&pb::Member) -> bool| {
+        replicas.iter().filter(|replica| predicate(replica)).count()
+    };
+    // orchestrator separates failures from structure warnings, whose names end in `Warning`.
     let (analysis, structure) = match problem.orchestrator.as_str() {
         "" => ("NoProblem", vec![problem.code.as_str()]),
         warning if warning.ends_with("Warning") => ("NoProblem", vec![warning]),
@@ -76,23 +80,26 @@ fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
         "DowntimeEndTimestamp": downtime.map_or(String::new(), |downtime| timestamp(now_ms() + downtime.left_ms)),
         "SkippableDueToDowntime": downtime.is_some(),
     });
-    let around = around(cluster, member, &replicas);
-    if let (Value::Object(all), Value::Object(more)) = (&mut analysis, around) {
+    let details = details(cluster, member, &replicas);
+    if let (Value::Object(all), Value::Object(more)) = (&mut analysis, details) {
         all.extend(more);
     }
     analysis
 }
 
-/// What the server and its replicas are like.
+/// Returns the fields of an entry that describe the configuration of the server and its replicas.
 fn around(cluster: &pb::Cluster, member: Option<&pb::Member>, replicas: &[&pb::Member]) -> Value {
     let live = member.and_then(|member| member.live.clone()).unwrap_or_default();
     let all: Vec<&pb::Live> = replicas.iter().filter_map(|replica| replica.live.as_ref()).collect();
-    let count = |is: &dyn Fn(&pb::Live) -> bool| all.iter().filter(|live| is(live)).count();
+    let count = |predicate: &dyn Fn(&pb::Live) -> bool| all.iter().filter(|live| predicate(live)).count();
     let logs = |live: &pb::Live| live.log_bin && live.log_replica_updates;
     let logs_as = |format: &str| count(&|live| logs(live) && live.binlog_format.eq_ignore_ascii_case(format));
-    let series = |replica: &&&pb::Member| replica.live.as_ref().is_some_and(logs);
-    let series: BTreeSet<Vec<&str>> =
-        replicas.iter().filter(series).map(|replica| replica.version.split('.').take(2).collect()).collect();
+    let major_versions = |replica: &&&pb::Member| replica.live.as_ref().is_some_and(logs);
+    let major_versions: BTreeSet<Vec<&str>> = replicas
+        .iter()
+        .filter(major_versions)
+        .map(|replica| replica.version.split('.').take(2).collect())
+        .collect();
     let is_mariadb = cluster.flavor == "mariadb";
     let by_gtid = !all.is_empty() && all.iter().all(|live| live.by_gtid);
     let mode = |on: bool| match (is_mariadb, on) {
@@ -118,7 +125,7 @@ fn around(cluster: &pb::Cluster, member: Option<&pb::Member>, replicas: &[&pb::M
         "CountStatementBasedLoggingReplicas": logs_as("STATEMENT"),
         "CountMixedBasedLoggingReplicas": logs_as("MIXED"),
         "CountRowBasedLoggingReplicas": logs_as("ROW"),
-        "CountDistinctMajorVersionsLoggingReplicas": series.len(),
+        "CountDistinctMajorVersionsLoggingReplicas": major_versions.len(),
         "CountDelayedReplicas": count(&|live| live.delay_s > 0),
         "CountLaggingReplicas": replicas.iter().filter(|replica| replica.status == "lag").count(),
         "GTIDMode": mode(live.gtid_on),

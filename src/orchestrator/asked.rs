@@ -1,28 +1,30 @@
-//! A request as it was written: the parts of its path, and its query.
+//! A parsed request to the orchestrator API: its path segments and query parameters.
 
 use super::group::Failed;
 
-/// One request: `WORD/PART/PART?name=value`.
+/// A request of the form `ENDPOINT/SEGMENT/SEGMENT?name=value`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Asked {
-    /// Its first part, by its newest name.
+    /// The endpoint: the first path segment, with aliases replaced by the canonical name.
     pub word: String,
-    /// The parts behind it.
+    /// The remaining path segments, percent-decoded.
     pub parts: Vec<String>,
     query: Vec<(String, String)>,
 }
 
 impl Asked {
-    /// Reads what stands behind `/api/`: each part for itself, so that a reason may hold a slash.
+    /// Parses the path after `/api/`. Segments are decoded after splitting, so that a reason may contain an
+    /// encoded slash.
     pub fn read(path: &str, query: Vec<(String, String)>) -> Result<Self, Failed> {
         let parts: Vec<&str> = path.trim_end_matches('/').split('/').collect();
         let parts: Option<Vec<String>> = parts.into_iter().map(decode).collect();
-        let mut parts = parts.ok_or_else(|| Failed::invalid("the address is no text"))?;
+        let mut parts =
+            parts.ok_or_else(|| Failed::invalid("the URL path is not valid percent-encoded UTF-8"))?;
         let word = newest(&parts.remove(0));
         Ok(Self { word, parts, query })
     }
 
-    /// What was said by this name in the query.
+    /// Returns the trimmed value of a query parameter, or an empty string if it is absent.
     pub fn said(&self, name: &str) -> &str {
         let mut pairs = self.query.iter().filter(|(known, _)| known == name);
         pairs.next().map_or("", |(_, value)| value.trim())
@@ -33,15 +35,15 @@ impl Asked {
         self.query.iter().map(|(name, value)| (name.as_str(), value.trim()))
     }
 
-    /// The word and its parts, to be matched.
+    /// Returns the endpoint and the remaining segments, for pattern matching.
     pub fn route(&self) -> (&str, Vec<&str>) {
         (&self.word, self.parts.iter().map(String::as_str).collect())
     }
 }
 
-/// The word by which a request is known here: orchestrator has old and new ones for many.
-pub fn newest(word: &str) -> String {
-    let same = match word {
+/// Returns the canonical name of an endpoint. orchestrator has both an old and a new name for many.
+pub fn newest(endpoint: &str) -> String {
+    let canonical = match endpoint {
         "enslave-siblings" => "take-siblings",
         "enslave-master" => "take-master",
         "relocate-below" => "relocate",
@@ -49,10 +51,10 @@ pub fn newest(word: &str) -> String {
         "match-below" => "match",
         other => return other.replace("slave", "replica").replace("semi-sync-source", "semi-sync-master"),
     };
-    same.to_owned()
+    canonical.to_owned()
 }
 
-/// `%20` and the like as what they stand for. The client ends some values with a new line.
+/// Percent-decodes a segment and trims it, because orchestrator-client appends a newline to some values.
 pub fn decode(part: &str) -> Option<String> {
     let (mut bytes, mut rest) = (Vec::with_capacity(part.len()), part);
     while let Some((before, coded)) = rest.split_once('%') {
@@ -69,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_part_stands_for_itself() {
+    fn segments_are_decoded_separately_and_aliases_resolved() {
         let read = |path: &str| Asked::read(path, vec![("tag".into(), " a=b ".into())]);
         let asked = read("begin-downtime/db1/3306/anna%0A/disk%2Fraid%20%C3%A4/2h/").unwrap();
         assert_eq!(asked.route(), ("begin-downtime", vec!["db1", "3306", "anna", "disk/raid ä", "2h"]));

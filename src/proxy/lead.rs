@@ -1,5 +1,5 @@
-//! The life of one connection: it waits for a server that takes it, then its bytes pass until one side ends it, or the server
-//! is replaced.
+//! The lifecycle of one client connection: it waits for an available server, and is then forwarded until
+//! either side closes or the server is replaced.
 
 use std::{
     future::Future,
@@ -28,21 +28,22 @@ use super::{
 };
 use crate::model::address::Address;
 
-/// A client that has waited longer is one of those that wait.
+/// A client that is not routed within this time counts towards the limit of waiting clients.
 const AT_ONCE: Duration = Duration::from_millis(50);
-/// After this servers that took no connection are tried again, at first; many clients may wait for one that is down.
+/// The initial delay before failed servers are retried. It doubles, because many clients may be waiting for
+/// one dead server.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(1);
-/// After this another replica is tried.
+/// How long to wait for a replica's greeting before trying another replica.
 const OTHERWISE_AFTER: Duration = Duration::from_secs(1);
 /// How long a connection to the candidate is kept ready. A server closes it after `connect_timeout`, which is at least 2 s.
 const STANDBY_MAX: Duration = Duration::from_millis(1_500);
 
 /// A client's connection.
 pub trait Caller: AsyncRead + AsyncWrite + Unpin + Send + Sync {
-    /// Waits until something can be read, or never will.
+    /// Waits until the socket is ready or closed.
     fn ready(&self, interest: Interest) -> impl Future<Output = io::Result<Ready>> + Send;
-    /// Who it is, for servers that want to know.
+    /// Returns the PROXY protocol header that identifies this client.
     fn introduction(&self) -> String;
 }
 
@@ -66,31 +67,31 @@ impl Caller for UnixStream {
     }
 }
 
-/// Where a client was led.
+/// A server connection that has been registered for a client.
 struct Led {
     server: TcpStream,
     entered: Entered,
     registration: AbortRegistration,
 }
 
-/// Why it was not.
+/// The reason why a client was not routed.
 enum Refused {
-    /// Too many wait.
+    /// The limit of waiting clients is reached.
     TooMany,
-    /// Nobody took it in time.
+    /// No server became available within the hold time.
     Late,
-    /// It went away.
+    /// The client disconnected.
     Gone,
 }
 
-/// Serves a client to its end.
+/// Routes a client and forwards its traffic until the connection closes.
 pub async fn lead<C: Caller>(mut client: C, listener: Arc<Listener>, permit: FilePermit) {
-    let (mut trouble, permit) = (String::new(), Arc::new(permit));
-    match reach(&client, &listener, &permit, &mut trouble).await {
+    let (mut last_error, permit) = (String::new(), Arc::new(permit));
+    match reach(&client, &listener, &permit, &mut last_error).await {
         Ok(Led { mut server, entered, registration }) => {
             listener.counts.led.fetch_add(1, Relaxed);
-            let passing = forward(&mut client, &mut server, &entered.traffic);
-            if matches!(Abortable::new(passing, registration).await, Err(_) | Ok(Ok(End::Drained))) {
+            let forwarding = forward(&mut client, &mut server, &entered.traffic);
+            if matches!(Abortable::new(forwarding, registration).await, Err(_) | Ok(Ok(End::Drained))) {
                 listener.counts.ended.fetch_add(1, Relaxed);
             }
             let (bytes_from_client, _) = entered.traffic.read();
@@ -102,59 +103,61 @@ pub async fn lead<C: Caller>(mut client: C, listener: Arc<Listener>, permit: Fil
         Err(Refused::Gone) => {}
         Err(refused) => {
             listener.counts.refused.fetch_add(1, Relaxed);
-            let (code, text) = words(&refused, &listener, &trouble);
+            let (code, text) = words(&refused, &listener, &last_error);
             let _ = client.write_all(&packet::error(code, &text)).await;
             let _ = client.shutdown().await;
         }
     }
 }
 
-fn words(refused: &Refused, listener: &Listener, trouble: &str) -> (u16, String) {
-    let (whom, cluster) = (&listener.wish.to, &listener.wish.cluster);
+fn words(refused: &Refused, listener: &Listener, last_error: &str) -> (u16, String) {
+    let (target, cluster) = (&listener.wish.to, &listener.wish.cluster);
     match refused {
-        Refused::TooMany => {
-            (packet::TOO_MANY, format!("quorate proxy: too many connections wait for a {whom} of {cluster}"))
-        }
+        Refused::TooMany => (
+            packet::TOO_MANY,
+            format!("quorate proxy: too many connections are waiting for a {target} of {cluster}"),
+        ),
         _ => {
             let hold = listener.terms.hold;
             (
                 packet::NOBODY,
                 format!(
-                    "quorate proxy: no {whom} of {cluster} took the connection within {hold:?}: {trouble}"
+                    "quorate proxy: no {target} of {cluster} was available within {hold:?}: {last_error}"
                 ),
             )
         }
     }
 }
 
-/// Waits as long as one may for a server that takes the client.
+/// Connects the client to a server, waiting at most for the hold time.
 async fn reach(
     client: &impl Caller,
     listener: &Arc<Listener>,
     permit: &Arc<FilePermit>,
-    trouble: &mut String,
+    last_error: &mut String,
 ) -> Result<Led, Refused> {
-    let introduction = match listener.wish.proxy_protocol {
+    let proxy_header = match listener.wish.proxy_protocol {
         true => client.introduction(),
         false => String::new(),
     };
     tokio::select! {
         biased;
-        led = search(listener, &introduction, permit, trouble) => Ok(led),
+        routed = search(listener, &proxy_header, permit, last_error) => Ok(routed),
         () = gone(client) => Err(Refused::Gone),
         refused = hold(listener) => Err(refused),
     }
 }
 
-/// A client is led at once, as a rule. One that is not takes a place among those that wait, and gives it back in time.
+/// Returns when the client must be refused. A client that is not routed at once occupies a waiting slot until
+/// the hold time is over.
 async fn hold(listener: &Listener) -> Refused {
     sleep(AT_ONCE.min(listener.terms.hold)).await;
-    let Some(_place) = listener.hold() else { return Refused::TooMany };
+    let Some(_slot) = listener.hold() else { return Refused::TooMany };
     sleep(listener.terms.hold.saturating_sub(AT_ONCE)).await;
     Refused::Late
 }
 
-/// Until the client has hung up. One that speaks before the server does is no trouble: its words wait.
+/// Returns when the client disconnects. Data that it sends before the server's greeting stays in the socket.
 async fn gone(client: &impl Caller) {
     match client.ready(Interest::READABLE).await {
         Ok(ready) if !ready.is_read_closed() => std::future::pending().await,
@@ -162,16 +165,16 @@ async fn gone(client: &impl Caller) {
     }
 }
 
-/// Tries servers until one takes the client, and begins anew whenever there is another way.
+/// Tries servers until one accepts the connection, starting over whenever the route changes.
 async fn search(
     listener: &Arc<Listener>,
-    introduction: &str,
+    proxy_header: &str,
     permit: &Arc<FilePermit>,
-    trouble: &mut String,
+    last_error: &mut String,
 ) -> Led {
-    let dial = |server: &Address| Dial::start(&listener.terms, server, introduction, permit);
+    let dial = |server: &Address| Dial::start(&listener.terms, server, proxy_header, permit);
     let mut route = listener.route();
-    let mut pause = AGAIN_AFTER;
+    let mut backoff = AGAIN_AFTER;
     let mut last_candidate = None;
     loop {
         let mut failed = Vec::new();
@@ -183,31 +186,31 @@ async fn search(
             };
             match dialled {
                 Ok(stream) => {
-                    if let Some(led) = enter(listener, server, stream) {
-                        return led;
+                    if let Some(routed) = enter(listener, server, stream) {
+                        return routed;
                     }
                 }
                 Err(error) => {
-                    *trouble = format!("{server}: {error}");
+                    *last_error = format!("{server}: {error}");
                     failed.push(server);
                 }
             }
         }
         if failed.is_empty() {
-            "none is known to be fit just now".clone_into(trouble);
+            "no suitable server is known at the moment".clone_into(last_error);
         }
         let candidate = route.borrow().candidate.clone();
         if let Some(candidate) = candidate.filter(|candidate| last_candidate.as_ref() != Some(candidate)) {
             last_candidate = Some(candidate.clone());
             let stream = stand_by(&mut route, &candidate, dial(&candidate)).await;
             match stream.and_then(|stream| enter(listener, candidate, stream)) {
-                Some(led) => return led,
+                Some(routed) => return routed,
                 None => continue,
             }
         }
         tokio::select! {
-            _ = route.changed() => pause = AGAIN_AFTER,
-            () = sleep(pause) => pause = (pause * 2).min(AGAIN_AFTER_MAX),
+            _ = route.changed() => backoff = AGAIN_AFTER,
+            () = sleep(backoff) => backoff = (backoff * 2).min(AGAIN_AFTER_MAX),
         }
     }
 }
@@ -221,7 +224,8 @@ fn enter(listener: &Arc<Listener>, server: Address, stream: TcpStream) -> Option
     Some(Led { server: stream, entered, registration })
 }
 
-/// Keeps a connection to the candidate ready, and returns it once the candidate is the primary. The client sees nothing before.
+/// Keeps a connection to the candidate ready, and returns it once the candidate is the primary. Until then,
+/// nothing is sent to the client.
 async fn stand_by(route: &mut watch::Receiver<Route>, candidate: &Address, dial: Dial) -> Option<TcpStream> {
     let resolved =
         async { route.wait_for(|route| route.candidate.as_ref() != Some(candidate)).await.is_ok() };
@@ -235,7 +239,7 @@ async fn stand_by(route: &mut watch::Receiver<Route>, candidate: &Address, dial:
     (is_open && refusal.is_none()).then_some(stream)
 }
 
-/// Until new connections may not go there any more.
+/// Returns when the route no longer allows new connections to this server.
 async fn replaced(route: &mut watch::Receiver<Route>, server: &Address) {
     if route.wait_for(|route| !route.leads_to(server)).await.is_err() {
         std::future::pending().await
@@ -251,7 +255,7 @@ async fn greeted(listener: &Listener, server: &Address, dial: Dial) -> io::Resul
         Ok(Ok(Greeted { stream, refusal: None })) => return Ok(stream),
         Ok(Ok(Greeted { refusal: Some(refusal), .. })) => io::Error::other(refusal),
         Ok(Err(error)) => error,
-        Err(_) => io::Error::new(io::ErrorKind::TimedOut, "it does not answer"),
+        Err(_) => io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the server's greeting"),
     };
     listener.terms.failing.insert(server);
     Err(error)

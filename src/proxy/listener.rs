@@ -1,4 +1,4 @@
-//! One listener as its connections know it: where they go, who is open, who waits.
+//! The runtime state of one listener: its route, its open connections and its waiting clients.
 
 use std::{
     sync::{
@@ -21,14 +21,14 @@ use super::{
 };
 use crate::model::address::Address;
 
-/// What holds for all listeners.
+/// The limits and caches that all listeners share.
 #[derive(Debug)]
 pub struct Terms {
-    /// How long a connection waits for a server that takes it.
+    /// How long a client waits for a server to become available.
     pub hold: Duration,
     held_max: usize,
     held: AtomicUsize,
-    /// Addresses behind servers' names.
+    /// The DNS cache for server host names.
     pub names: Names,
     /// The permits for open files.
     pub files: FileBudget,
@@ -37,14 +37,13 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// As the command line has them.
     pub fn new(hold: Duration, held_max: usize, files: FileBudget) -> Self {
         let (names, failing) = Default::default();
         Self { hold, held_max, held: AtomicUsize::new(0), names, files, failing }
     }
 }
 
-/// One that waits.
+/// A waiting client's slot, which is released on drop.
 pub struct Held<'a>(&'a Listener);
 
 impl Drop for Held<'_> {
@@ -54,40 +53,39 @@ impl Drop for Held<'_> {
     }
 }
 
-/// What became of connections.
+/// Connection counters for the metrics.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Led to a server.
+    /// Connections that were routed to a server.
     pub led: AtomicU64,
-    /// Told that there is none.
+    /// Connections that were refused with an error packet.
     pub refused: AtomicU64,
-    /// Ended because their server was replaced.
+    /// Connections that the proxy closed because their server was replaced or is dead.
     pub ended: AtomicU64,
 }
 
-/// One listener.
+/// A configured listener and its connections.
 #[derive(Debug)]
 pub struct Listener {
-    /// What it is to do.
+    /// The listener's configuration.
     pub wish: Wish,
-    /// What holds for all.
     pub terms: Arc<Terms>,
     /// Open connections.
     pub live: Live,
-    /// What became of all.
     pub counts: Counts,
     route: watch::Sender<Route>,
     waiting: AtomicUsize,
 }
 
 impl Listener {
-    /// One that knows no way yet.
+    /// Creates a listener with an empty route.
     pub fn new(wish: Wish, terms: Arc<Terms>) -> Self {
         let (live, counts) = (Live::default(), Counts::default());
         Self { wish, terms, live, counts, route: watch::Sender::default(), waiting: AtomicUsize::new(0) }
     }
 
-    /// Leads new connections so from now on, and ends old ones that must not stay where they are.
+    /// Sets the route for new connections, and closes existing connections to servers that it no longer
+    /// allows.
     pub fn lead(&self, route: Route) {
         let changed = self.route.send_if_modified(|old| {
             let changed = *old != route;
@@ -101,12 +99,13 @@ impl Listener {
         }
     }
 
-    /// The way, and its changes.
+    /// Subscribes to the current route and its changes.
     pub fn route(&self) -> watch::Receiver<Route> {
         self.route.subscribe()
     }
 
-    /// The next server for a new connection.
+    /// Returns the next server to try, excluding `failed`. Replicas that recently failed for other clients
+    /// are tried last.
     pub fn choose(&self, route: &Route, failed: &[Address]) -> Option<Address> {
         let choose = |avoided: &[Address]| route.choose(avoided, |server| self.live.of(server));
         match self.wish.to {
@@ -117,23 +116,24 @@ impl Listener {
         }
     }
 
-    /// Takes up a connection to that server, if it is still one to be led to.
+    /// Registers a connection to the server. Returns `None` if the route no longer allows it.
     pub fn enter(self: &Arc<Self>, server: Address) -> Option<(Entered, AbortRegistration)> {
-        let (end, registration) = AbortHandle::new_pair();
+        let (abort, registration) = AbortHandle::new_pair();
         let traffic = Arc::new(Traffic::default());
-        let number = self.live.enter(server.clone(), end, traffic.clone());
-        let entered = Entered { listener: self.clone(), number, traffic };
-        // Looked at after it is known to `lead`: one of both sees the other.
+        let id = self.live.enter(server.clone(), abort, traffic.clone());
+        let entered = Entered { listener: self.clone(), number: id, traffic };
+        // The route is checked after registering, so a concurrent `set_route` either closes this connection
+        // or is seen here.
         let route = self.route.borrow();
         (route.lets_stay(&server) && !route.draining).then_some((entered, registration))
     }
 
-    /// How many wait.
+    /// Returns the number of waiting clients.
     pub fn waiting(&self) -> usize {
         self.waiting.load(Relaxed)
     }
 
-    /// A place among those that wait, if there is one.
+    /// Takes a waiting slot. Returns `None` if the limit is reached.
     pub fn hold(&self) -> Option<Held<'_>> {
         let held = Held(self);
         self.waiting.fetch_add(1, Relaxed);
@@ -141,11 +141,10 @@ impl Listener {
     }
 }
 
-/// An open connection, until it is dropped.
+/// The registration of an open connection, which is removed on drop.
 pub struct Entered {
     listener: Arc<Listener>,
     number: u64,
-    /// What went through it.
     pub traffic: Arc<Traffic>,
 }
 

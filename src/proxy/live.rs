@@ -1,4 +1,4 @@
-//! The connections that a listener has open, by server, so that those to one can be ended.
+//! The table of a listener's open connections, used to close all connections to one server.
 
 use std::{
     collections::HashMap,
@@ -16,12 +16,12 @@ use futures::{future::AbortHandle, task::AtomicWaker};
 
 use crate::model::address::Address;
 
-/// Bytes that went through.
+/// The byte counters and the drain state of one connection.
 #[derive(Debug, Default)]
 pub struct Traffic {
-    /// From clients.
+    /// Bytes from the client.
     pub up: AtomicU64,
-    /// To clients.
+    /// Bytes to the client.
     pub down: AtomicU64,
     /// Whether the connection is to be closed for a switchover.
     pub drain: Drain,
@@ -31,7 +31,7 @@ pub struct Traffic {
 #[derive(Debug, Default)]
 pub struct Drain {
     requested: AtomicBool,
-    /// The connection stays open, but no request is on its way to the server.
+    /// The connection stays open, but no request is in flight to the server.
     quiet: AtomicBool,
     waker: AtomicWaker,
 }
@@ -57,13 +57,13 @@ impl Drain {
 }
 
 impl Traffic {
-    /// Both, as they stand.
+    /// Returns the bytes from and to the client.
     pub fn read(&self) -> (u64, u64) {
         (self.up.load(Relaxed), self.down.load(Relaxed))
     }
 }
 
-/// Those that are open.
+/// The open connections of one listener.
 #[derive(Debug, Default)]
 pub struct Live(Mutex<Inner>);
 
@@ -72,7 +72,7 @@ struct Inner {
     next: u64,
     open: HashMap<u64, Connection>,
     servers: HashMap<Address, usize>,
-    /// Of those that are closed.
+    /// Bytes from and to the clients of closed connections.
     passed: (u64, u64),
 }
 
@@ -88,67 +88,70 @@ impl Live {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes one up; its number.
+    /// Adds a connection and returns its id.
     pub fn enter(&self, server: Address, end: AbortHandle, traffic: Arc<Traffic>) -> u64 {
         let mut inner = self.lock();
         inner.next += 1;
-        let number = inner.next;
+        let id = inner.next;
         *inner.servers.entry(server.clone()).or_default() += 1;
-        inner.open.insert(number, Connection { server, end, traffic });
-        number
+        inner.open.insert(id, Connection { server, end, traffic });
+        id
     }
 
-    /// It is closed.
-    pub fn leave(&self, number: u64) {
+    /// Removes a closed connection and adds its bytes to the totals.
+    pub fn leave(&self, id: u64) {
         let mut inner = self.lock();
-        let Some(Connection { server, traffic, .. }) = inner.open.remove(&number) else { return };
+        let Some(Connection { server, traffic, .. }) = inner.open.remove(&id) else { return };
         let (up, down) = traffic.read();
         inner.passed.0 += up;
         inner.passed.1 += down;
-        let left = inner.servers.get_mut(&server).map(|count| {
+        let remaining = inner.servers.get_mut(&server).map(|count| {
             *count -= 1;
             *count
         });
-        if left == Some(0) {
+        if remaining == Some(0) {
             inner.servers.remove(&server);
         }
     }
 
-    /// Ends those whose server is none of them any more.
+    /// Closes the connections to all servers for which `stays` returns false.
     pub fn keep(&self, stays: impl Fn(&Address) -> bool) {
         let inner = self.lock();
-        inner.open.values().filter(|one| !stays(&one.server)).for_each(|one| one.end.abort());
+        inner
+            .open
+            .values()
+            .filter(|connection| !stays(&connection.server))
+            .for_each(|connection| connection.end.abort());
     }
 
     /// Starts or stops draining all connections.
     pub fn set_draining(&self, draining: bool) {
-        self.lock().open.values().for_each(|one| one.traffic.drain.request(draining));
+        self.lock().open.values().for_each(|connection| connection.traffic.drain.request(draining));
     }
 
     /// Returns whether every draining connection is closed or quiet.
     pub fn is_drained(&self) -> bool {
-        self.lock().open.values().all(|one| one.traffic.drain.quiet.load(SeqCst))
+        self.lock().open.values().all(|connection| connection.traffic.drain.quiet.load(SeqCst))
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.lock().open.is_empty()
     }
 
-    /// How many there are of each server.
+    /// Returns the number of connections to each server.
     pub fn servers(&self) -> HashMap<Address, usize> {
         self.lock().servers.clone()
     }
 
-    /// How many this server has.
+    /// Returns the number of connections to this server.
     pub fn of(&self, server: &Address) -> usize {
         self.lock().servers.get(server).copied().unwrap_or_default()
     }
 
-    /// Bytes from clients and to them, so far.
+    /// Returns the total bytes from and to clients, including closed connections.
     pub fn passed(&self) -> (u64, u64) {
         let inner = self.lock();
-        let open = inner.open.values().map(|one| one.traffic.read());
+        let open = inner.open.values().map(|connection| connection.traffic.read());
         open.fold(inner.passed, |(up, down), (more_up, more_down)| (up + more_up, down + more_down))
     }
 }

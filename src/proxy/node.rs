@@ -58,7 +58,7 @@ impl Node {
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
-        let late = |_| Status::deadline_exceeded(format!("no response within {:?}", self.timeout));
-        timeout(self.timeout, call).await.map_err(late)?.map(Response::into_inner)
+        let timed_out = |_| Status::deadline_exceeded(format!("no response within {:?}", self.timeout));
+        timeout(self.timeout, call).await.map_err(timed_out)?.map(Response::into_inner)
     }
 }

@@ -1,15 +1,17 @@
-//! The few bytes that the proxy itself says: an error to a client that nobody took, and to a server who its client is.
+//! The only data that the proxy generates itself: MySQL packets such as errors for refused clients, and PROXY
+//! headers for servers.
 
 use std::net::{IpAddr, SocketAddr};
 
 /// The first byte of an error packet.
 pub const ERROR: u8 = 0xff;
-/// `ER_CON_COUNT_ERROR`: too many connections.
+/// The MySQL error "Too many connections".
 pub const TOO_MANY: u16 = 1040;
-/// `ER_SERVER_SHUTDOWN`: drivers connect again after it.
+/// The MySQL error that is sent when no server is available. Drivers reconnect after it.
 pub const NOBODY: u16 = 1053;
 
-/// An error in the place of a server's greeting. There it has no SQL state: the client has not said yet that it knows any.
+/// Returns an error packet to send instead of a greeting. It has no SQLSTATE, because the client has not
+/// announced protocol 4.1 yet.
 pub fn error(code: u16, text: &str) -> Vec<u8> {
     let text: String = text.chars().take(400).collect();
     frame(0, &[&[ERROR][..], &code.to_le_bytes(), text.as_bytes()].concat())
@@ -27,11 +29,11 @@ pub fn refusal(start: &[u8]) -> Option<String> {
     Some(format!("error {}: {}", u16::from_le_bytes([*low, *high]), String::from_utf8_lossy(text)))
 }
 
-/// Version 1 of the PROXY protocol: who connected, and to which address.
-pub fn introduction(ends: Option<(SocketAddr, SocketAddr)>) -> String {
-    let ends =
-        ends.map(|(from, to)| (from.ip().to_canonical(), to.ip().to_canonical(), from.port(), to.port()));
-    match ends {
+/// Returns a PROXY protocol version 1 header for the client's address and the address that it connected to.
+pub fn introduction(addresses: Option<(SocketAddr, SocketAddr)>) -> String {
+    let addresses = addresses
+        .map(|(from, to)| (from.ip().to_canonical(), to.ip().to_canonical(), from.port(), to.port()));
+    match addresses {
         Some((from @ IpAddr::V4(_), to @ IpAddr::V4(_), from_port, to_port)) => {
             format!("PROXY TCP4 {from} {to} {from_port} {to_port}\r\n")
         }
@@ -47,13 +49,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_is_a_whole_packet() {
+    fn error_packets_are_framed_and_truncated() {
         assert_eq!(error(NOBODY, "no"), [5, 0, 0, 0, 0xff, 0x1d, 0x04, b'n', b'o']);
         assert_eq!(error(TOO_MANY, &"x".repeat(1_000))[..4], [0x93, 1, 0, 0]);
     }
 
     #[test]
-    fn clients_are_introduced_as_they_came() {
+    fn proxy_headers_match_the_address_family() {
         let ends = |from: &str, to: &str| introduction(Some((from.parse().unwrap(), to.parse().unwrap())));
         assert_eq!(ends("10.0.0.1:5", "10.0.0.2:3306"), "PROXY TCP4 10.0.0.1 10.0.0.2 5 3306\r\n");
         assert_eq!(

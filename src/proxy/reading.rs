@@ -1,9 +1,8 @@
-//! Turns a node's description of a cluster into the facts by which clients are routed.
+//! Converts a node's `Cluster` response into the snapshot that routing is based on.
 
 use super::facts::{Reading, Replica};
 use crate::proto::v1 as pb;
 
-/// Returns the facts in a node's response.
 pub fn of(cluster: &pb::Cluster) -> Reading {
     let (primary, others): (Vec<_>, Vec<_>) =
         cluster.members.iter().partition(|member| member.address == cluster.primary);
@@ -31,10 +30,12 @@ fn replicates(member: &pb::Member) -> bool {
         && matches!(member.status.as_str(), "ok" | "lag")
 }
 
-/// Judges a member together with its intermediate sources: below a source that has stopped, a replica reports no lag.
+/// Evaluates a member together with its intermediate sources, because a replica of a stopped source reports
+/// no lag.
 fn replica(member: &pb::Member, non_primaries: &[&pb::Member]) -> Option<Replica> {
     let mut chain = vec![member];
-    while let Some(source) = non_primaries.iter().find(|one| one.address == chain[chain.len() - 1].source) {
+    while let Some(source) = non_primaries.iter().find(|other| other.address == chain[chain.len() - 1].source)
+    {
         if chain.len() > non_primaries.len() {
             break;
         }
@@ -48,8 +49,8 @@ fn replica(member: &pb::Member, non_primaries: &[&pb::Member]) -> Option<Replica
         in_service: member.state() == pb::MemberState::Normal,
         answers: answers(member),
         full: connections.is_some_and(|(open, max)| open >= max),
-        replicates: !is_loop && member.downtime.is_none() && chain.iter().all(|one| replicates(one)),
-        in_time: chain.iter().all(|one| one.status == "ok"),
-        lag_s: lag_s(member).and(chain.iter().filter_map(|one| lag_s(one)).max()),
+        replicates: !is_loop && member.downtime.is_none() && chain.iter().all(|other| replicates(other)),
+        in_time: chain.iter().all(|other| other.status == "ok"),
+        lag_s: lag_s(member).and(chain.iter().filter_map(|other| lag_s(other)).max()),
     })
 }

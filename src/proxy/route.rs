@@ -1,4 +1,4 @@
-//! Where new connections of a listener go, and which of the old ones may stay.
+//! Computes where a listener's new connections go, and which existing connections stay open.
 
 use super::{
     facts::{Known, Replica},
@@ -6,12 +6,13 @@ use super::{
 };
 use crate::model::address::Address;
 
-/// The way of a listener's connections.
+/// The routing decision for one listener.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Route {
-    /// Servers for new connections: any of the first group, and of the next where none of the first takes one.
+    /// Servers for new connections, grouped by priority. A group is used only if all servers of the earlier
+    /// groups fail.
     pub groups: Vec<Vec<Address>>,
-    /// Servers whose connections live on; `None`: all do.
+    /// The servers whose existing connections stay open. `None` means all servers.
     stay: Option<Vec<Address>>,
     /// The server that is being promoted, to which waiting clients connect in advance.
     pub candidate: Option<Address>,
@@ -20,7 +21,7 @@ pub struct Route {
 }
 
 impl Route {
-    /// For such a listener, as far as is known.
+    /// Computes the route to a target from the current view of its cluster.
     pub fn of(known: &Known, to: &To) -> Self {
         match to {
             To::Primary => to_primary(known),
@@ -30,20 +31,21 @@ impl Route {
         }
     }
 
-    /// Whether new connections may go there.
+    /// Returns whether new connections may go to this server.
     pub fn leads_to(&self, server: &Address) -> bool {
-        self.groups.iter().flatten().any(|one| one == server)
+        self.groups.iter().flatten().any(|address| address == server)
     }
 
-    /// Whether old ones live on there.
+    /// Returns whether existing connections to this server stay open.
     pub fn lets_stay(&self, server: &Address) -> bool {
         self.stay.as_ref().is_none_or(|stay| stay.contains(server))
     }
 
-    /// The next to be tried: of the first group that has one, the one with the fewest connections.
+    /// Returns the server with the fewest connections in the first group that has a server not in `failed`.
     pub fn choose(&self, failed: &[Address], connections: impl Fn(&Address) -> usize) -> Option<Address> {
-        let left = self.groups.iter().map(|group| group.iter().filter(|one| !failed.contains(one)));
-        left.into_iter().find_map(|group| group.min_by_key(|one| connections(one))).cloned()
+        let remaining =
+            self.groups.iter().map(|group| group.iter().filter(|address| !failed.contains(address)));
+        remaining.into_iter().find_map(|group| group.min_by_key(|address| connections(address))).cloned()
     }
 }
 
@@ -51,7 +53,7 @@ fn to_primary(known: &Known) -> Route {
     if known.is_between() {
         return Route { stay: Some(Vec::new()), candidate: known.candidate().cloned(), ..Route::default() };
     }
-    // Two or none are seen: where the old ones are is as good as anywhere.
+    // No single primary is known, so existing connections stay open and new ones wait.
     let Some(primary) = &known.primary else { return Route::default() };
     let draining = known.is_held();
     let groups = if draining { Vec::new() } else { vec![vec![primary.clone()]] };
@@ -60,19 +62,22 @@ fn to_primary(known: &Known) -> Route {
 
 fn to_replicas(known: &Known, max_lag_s: Option<u64>, datacenter: Option<&str>, or_primary: bool) -> Route {
     let in_time = |replica: &Replica| match max_lag_s {
-        Some(most) => replica.lag_s.is_some_and(|lag| lag <= most),
+        Some(limit) => replica.lag_s.is_some_and(|lag| lag <= limit),
         None => replica.in_time,
     };
-    let in_service = || known.replicas.iter().filter(|one| one.in_service && !known.is_dead(one));
-    let (full, fit): (Vec<&Replica>, Vec<&Replica>) =
-        in_service().filter(|one| one.replicates && in_time(one)).partition(|one| one.full);
-    let (near, far): (Vec<&Replica>, Vec<&Replica>) =
-        fit.into_iter().partition(|one| datacenter.is_none_or(|wished| one.datacenter == wished));
-    let addresses = |some: Vec<&Replica>| some.into_iter().map(|one| one.address.clone()).collect::<Vec<_>>();
-    let last = known.primary.iter().filter(|_| or_primary && !known.is_between()).cloned().collect();
-    // A full replica may have room again by now, so it is better than none.
-    let groups = [addresses(near), addresses(far), last, addresses(full)];
-    let stay = in_service().map(|one| &one.address).chain(&known.primary).cloned().collect();
+    let in_service = || known.replicas.iter().filter(|server| server.in_service && !known.is_dead(server));
+    let (full, eligible): (Vec<&Replica>, Vec<&Replica>) =
+        in_service().filter(|server| server.replicates && in_time(server)).partition(|server| server.full);
+    let (local, remote): (Vec<&Replica>, Vec<&Replica>) = eligible
+        .into_iter()
+        .partition(|server| datacenter.is_none_or(|preferred| server.datacenter == preferred));
+    let addresses = |replicas: Vec<&Replica>| {
+        replicas.into_iter().map(|server| server.address.clone()).collect::<Vec<_>>()
+    };
+    let fallback = known.primary.iter().filter(|_| or_primary && !known.is_between()).cloned().collect();
+    // A replica at `max_connections` may have room again by now, so it is the last resort.
+    let groups = [addresses(local), addresses(remote), fallback, addresses(full)];
+    let stay = in_service().map(|server| &server.address).chain(&known.primary).cloned().collect();
     Route {
         groups: groups.into_iter().filter(|group| !group.is_empty()).collect(),
         stay: (!known.cluster.is_empty()).then_some(stay),
@@ -116,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_stays_with_a_primary_that_was_replaced() {
+    fn connections_to_a_replaced_primary_are_closed() {
         let mut known = known(vec![replica(2, "", 0)]);
         let before = Route::of(&known, &To::Primary);
         assert!(before.leads_to(&db(1)) && before.lets_stay(&db(1)) && !before.lets_stay(&db(2)));
@@ -129,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn where_no_primary_is_seen_connections_stay_and_new_ones_wait() {
+    fn without_a_known_primary_connections_stay_and_new_ones_wait() {
         let route = Route::of(&Known::default(), &To::Primary);
         assert!(route.groups.is_empty() && route.lets_stay(&db(1)));
     }
@@ -138,15 +143,15 @@ mod tests {
     fn replicas_are_chosen_by_lag_then_datacenter_then_connections() {
         let known =
             known(vec![replica(2, "a", 0), replica(3, "b", 3), replica(4, "b", 7), replica(5, "b", 60)]);
-        let wish = |max_lag_s, datacenter: Option<&str>, or_primary| {
+        let groups_for = |max_lag_s, datacenter: Option<&str>, or_primary| {
             let to = To::Replicas { max_lag_s, datacenter: datacenter.map(str::to_owned), or_primary };
             Route::of(&known, &to).groups
         };
-        assert_eq!(wish(None, None, false), [vec![db(2), db(3), db(4)]]);
-        assert_eq!(wish(Some(5), Some("b"), false), [vec![db(3)], vec![db(2)]]);
-        assert_eq!(wish(Some(5), Some("c"), true), [vec![db(2), db(3)], vec![db(1)]]);
-        let route = Route { groups: wish(Some(10), Some("b"), true), ..Route::default() };
-        let busy = |one: &Address| if *one == db(3) { 2 } else { 1 };
+        assert_eq!(groups_for(None, None, false), [vec![db(2), db(3), db(4)]]);
+        assert_eq!(groups_for(Some(5), Some("b"), false), [vec![db(3)], vec![db(2)]]);
+        assert_eq!(groups_for(Some(5), Some("c"), true), [vec![db(2), db(3)], vec![db(1)]]);
+        let route = Route { groups: groups_for(Some(10), Some("b"), true), ..Route::default() };
+        let busy = |server: &Address| if *server == db(3) { 2 } else { 1 };
         assert_eq!(route.choose(&[], busy), Some(db(4)));
         assert_eq!(route.choose(&[db(4)], busy), Some(db(3)));
         assert_eq!(route.choose(&[db(4), db(3)], busy), Some(db(2)));
@@ -154,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_lags_keeps_its_connections_and_one_that_was_put_aside_does_not() {
+    fn lagging_replicas_keep_connections_but_out_of_service_replicas_do_not() {
         let aside = Replica { in_service: false, ..replica(3, "", 0) };
         let route = Route::of(
             &known(vec![replica(2, "", 60), aside]),

@@ -1,5 +1,5 @@
-//! Watches all nodes at once, each by a stream of events and readings of its own: whoever hears of a new primary first tells
-//! it, and one that is cut off, or gone, costs nothing.
+//! Watches all nodes in parallel, each through its own event stream and polls. The first node to report a new
+//! primary updates the routes, so a partitioned or dead node causes no delay.
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
@@ -20,18 +20,18 @@ use super::{
 };
 use crate::proto::v1 as pb;
 
-/// A lost node is tried again after this.
+/// The delay before reconnecting to a node.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// After this another node is asked about the replicas.
+/// If a node takes longer than this to respond, another node is polled for the replicas.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
-/// A node sends a bookmark every 10 s.
+/// The timeout of the event stream. A node sends a bookmark every 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(25);
-/// How often replicas are looked at.
+/// How often clusters with a listener for replicas are polled.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// And the rest, which events tell of, in so many looks.
+/// All clusters are polled once in this many intervals. In between, events report their changes.
 const ALL_EVERY: u32 = 10;
 
-/// Events after which a cluster may lead its clients elsewhere.
+/// The kinds of events that may change a cluster's routes.
 const KINDS: [&str; 12] = [
     DECIDED,
     PUBLISHED,
@@ -46,7 +46,8 @@ const KINDS: [&str; 12] = [
     "rejoined",
     "ordered",
 ];
-/// A successor is chosen, and the old primary fenced: in a switchover always, in a failover where it can be reached.
+/// A new primary is chosen. The old one is fenced: always in a switchover, and in a failover if it is
+/// reachable.
 const DECIDED: &str = "decided";
 const PUBLISHED: &str = "published";
 const UNDOING: &str = "undoing";
@@ -57,7 +58,7 @@ struct Watcher {
     board: Arc<Board>,
 }
 
-/// Watches until it is dropped.
+/// Starts one watcher per node. Dropping the returned set stops them.
 pub fn start(board: &Arc<Board>, nodes: Nodes) -> JoinSet<()> {
     let Nodes { ways, login, timeout } = nodes;
     board.watch(ways.iter().map(|(name, _)| name.clone()));
@@ -67,65 +68,72 @@ pub fn start(board: &Arc<Board>, nodes: Nodes) -> JoinSet<()> {
 
 impl Watcher {
     async fn watch(self) {
-        let mut told = false;
+        let mut logged = false;
         loop {
             let Err(status) = self.follow().await;
-            // Once a loss, not once an attempt.
-            if self.board.see(&self.node.name, Seen::Lost) || !told {
-                tracing::warn!(node = self.node.name, "not heard: {}; what is known holds", status.message());
+            // Log once per outage, not once per attempt.
+            if self.board.see(&self.node.name, Seen::Lost) || !logged {
+                tracing::warn!(
+                    node = self.node.name,
+                    "cannot reach the node: {}; routing continues with the last known state",
+                    status.message()
+                );
             }
-            told = true;
+            logged = true;
             sleep(AGAIN_AFTER).await;
         }
     }
 
-    /// Until the node is lost.
+    /// Streams events and polls clusters until the connection to the node fails.
     async fn follow(&self) -> Result<Infallible, Status> {
         let events = self.node.watch_events(KINDS.map(str::to_owned).to_vec()).await?;
-        // After the stream has begun: what changes from now on is in it. Side by side: no word waits for an answer.
-        let (ask, asked) = mpsc::unbounded_channel();
+        // Polling starts after the stream is open, so no change is missed. The tasks run concurrently, so a
+        // slow poll never delays an event.
+        let (poll_sender, poll_requests) = mpsc::unbounded_channel();
         let holds = async {
             hold::serve(&self.node, &self.board).await;
             Ok(())
         };
-        let (never, ..) = tokio::try_join!(self.listen(events, ask), self.look(asked), holds)?;
+        let (never, ..) =
+            tokio::try_join!(self.listen(events, poll_sender), self.look(poll_requests), holds)?;
         match never {}
     }
 
-    /// Tells at once what events say, and has the clusters read that they are about.
+    /// Applies each event immediately, and requests a poll of the cluster that it concerns.
     async fn listen(
         &self,
         mut events: Streaming<pb::EventBatch>,
-        ask: mpsc::UnboundedSender<String>,
+        poll_sender: mpsc::UnboundedSender<String>,
     ) -> Result<Infallible, Status> {
         loop {
-            let late = |_| Err(Status::unavailable("it says nothing"));
-            let batch = timeout(SILENCE_MAX, events.message()).await.unwrap_or_else(late)?;
-            for event in batch.ok_or_else(|| Status::unavailable("it ended the stream"))?.events {
-                if let Some(told) = told(&event) {
-                    self.board.hear(&event.cluster, event.index, &told);
+            let timed_out = |_| Err(Status::unavailable("the event stream timed out"));
+            let batch = timeout(SILENCE_MAX, events.message()).await.unwrap_or_else(timed_out)?;
+            for event in batch.ok_or_else(|| Status::unavailable("the node closed the event stream"))?.events
+            {
+                if let Some(change) = change(&event) {
+                    self.board.hear(&event.cluster, event.index, &change);
                 }
-                let about = match event.cluster.is_empty() {
+                let affected = match event.cluster.is_empty() {
                     true => self.board.names(false),
                     false => self.board.names_of(&event.cluster),
                 };
-                about.into_iter().for_each(|name| drop(ask.send(name)));
+                affected.into_iter().for_each(|name| drop(poll_sender.send(name)));
             }
         }
     }
 
-    /// Reads all clusters now and then, those that events are about at once, and those with replicas often: no event tells
-    /// how far these are behind.
-    async fn look(&self, mut asked: mpsc::UnboundedReceiver<String>) -> Result<Infallible, Status> {
+    /// Polls all clusters periodically, and a cluster immediately after an event. Clusters with a listener
+    /// for replicas are polled more often, because no event reports lag.
+    async fn look(&self, mut poll_requests: mpsc::UnboundedReceiver<String>) -> Result<Infallible, Status> {
         let mut names = self.board.names(false);
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(LOOK_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut count = 0u32;
         loop {
-            let mut seen = Seen::Well;
+            let mut health = Seen::Well;
             for name in &names {
                 let mut read = pin!(self.read(name));
-                seen = seen.max(match timeout(SLOW_AFTER, &mut read).await {
+                health = health.max(match timeout(SLOW_AFTER, &mut read).await {
                     Ok(read) => read?,
                     Err(_) => {
                         self.board.demote(&self.node.name);
@@ -133,21 +141,21 @@ impl Watcher {
                     }
                 });
             }
-            if !names.is_empty() && self.board.see(&self.node.name, seen) {
+            if !names.is_empty() && self.board.see(&self.node.name, health) {
                 tracing::info!(node = self.node.name, "heard");
             }
             names.clear();
             tokio::select! {
                 biased;
-                _ = asked.recv_many(&mut names, usize::MAX) => {
+                _ = poll_requests.recv_many(&mut names, usize::MAX) => {
                     names.sort();
                     names.dedup();
                 }
-                _ = looks.tick() => {
+                _ = ticks.tick() => {
                     count = count.wrapping_add(1);
                     names = match count.is_multiple_of(ALL_EVERY) {
                         true => self.board.names(false),
-                        // One node is enough.
+                        // Only the healthiest node is polled for replica lag.
                         false if self.board.is_best(&self.node.name) => self.board.names(true),
                         false => Vec::new(),
                     };
@@ -156,29 +164,31 @@ impl Watcher {
         }
     }
 
-    /// Reads what the node itself knows; where that is behind what others said, what the majority does.
+    /// Polls a cluster with a stale read. If the result is older than what other nodes reported, repeats it
+    /// as a linearizable read.
     async fn read(&self, name: &str) -> Result<Seen, Status> {
-        let Some(mut reading) = self.ask(name, true).await? else { return Ok(Seen::Well) };
-        let seen = match reading.replicas.iter().all(|replica| replica.answers || !replica.in_service) {
-            _ if !reading.hears_primary => Seen::Dimly,
+        let Some(mut snapshot) = self.ask(name, true).await? else { return Ok(Seen::Well) };
+        let health = match snapshot.replicas.iter().all(|replica| replica.answers || !replica.in_service) {
+            _ if !snapshot.hears_primary => Seen::Dimly,
             true => Seen::Well,
             false => Seen::Partly,
         };
-        // A node that is cut off from the replicas must not take them away from the readers.
+        // A node that is partitioned from the replicas must not remove them from the routes.
         if !self.board.is_best(&self.node.name) {
-            self.board.fill_gaps(name, &mut reading);
+            self.board.fill_gaps(name, &mut snapshot);
         }
-        if self.board.read(name, &reading, None) {
-            return Ok(seen);
+        if self.board.read(name, &snapshot, None) {
+            return Ok(health);
         }
         let (newest, _) = self.board.newest(name);
-        if let Ok(Some(reading)) = self.ask(name, false).await {
-            self.board.read(name, &reading, Some(newest));
+        if let Ok(Some(snapshot)) = self.ask(name, false).await {
+            self.board.read(name, &snapshot, Some(newest));
         }
         Ok(Seen::Dimly)
     }
 
-    /// A server by whose name a cluster is known may have been forgotten since: then by its id.
+    /// Fetches a cluster by its configured name, or else by its id, because the name may be the address of a
+    /// forgotten server.
     async fn ask(&self, name: &str, stale: bool) -> Result<Option<Reading>, Status> {
         for cluster in [name.to_owned(), self.board.newest(name).1] {
             if cluster.is_empty() {
@@ -196,7 +206,7 @@ impl Watcher {
     }
 }
 
-/// What an event says of its cluster's primary.
+/// Converts an event that affects the primary. Returns `None` for other events.
 fn told(event: &pb::Event) -> Option<Told> {
     match event.kind.as_str() {
         DECIDED => Some(Told::Promoting(event.server.parse().ok())),

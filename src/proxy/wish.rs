@@ -1,4 +1,4 @@
-//! What a listener is to do, as people write it: `ADDRESS=CLUSTER[:replicas][,OPTION...]`, on the command line or a line in a
+//! Parses listener specifications, `ADDRESS=CLUSTER[:replicas][,OPTION...]`, from the command line and from a
 //! file.
 
 use std::{
@@ -11,102 +11,103 @@ use anyhow::{Context, anyhow, bail};
 
 use crate::{model::address::Address, wire::pem};
 
-/// Where applications connect.
+/// The address that applications connect to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum At {
-    /// A port.
     Tcp(Address),
-    /// A file.
+    /// The path of a Unix socket.
     Unix(PathBuf),
     /// A socket that systemd opened, by its `FileDescriptorName`.
     Systemd(String),
 }
 
-/// Whom they reach.
+/// The servers that a listener routes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum To {
-    /// The one that takes writes.
     Primary,
-    /// One of those that follow it.
     Replicas {
-        /// Seconds that one may be behind; what policy allows if left out.
+        /// The maximum lag in seconds. `None` means the policy's limit.
         max_lag_s: Option<u64>,
-        /// Where they should stand; elsewhere where none is fit there.
+        /// The preferred datacenter. Others are used only if it has no eligible replica.
         datacenter: Option<String>,
-        /// The primary where none is fit.
+        /// Whether to fall back to the primary if no replica is eligible.
         or_primary: bool,
     },
 }
 
-/// One listener.
+/// The configuration of one listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wish {
-    /// Where.
     pub at: At,
-    /// Id, alias, or HOST:PORT of a member.
+    /// The cluster's id or alias, or the `HOST:PORT` of a member.
     pub cluster: String,
-    /// Whom.
     pub to: To,
-    /// Whether servers are told who the client is, by a PROXY header.
+    /// Whether to send servers a PROXY protocol header with the client's address.
     pub proxy_protocol: bool,
 }
 
-/// Those of the command line and of the file.
-pub fn all(given: &[String], file: Option<&Path>) -> anyhow::Result<Vec<Wish>> {
-    let mut wishes: Vec<Wish> = given.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+/// Returns the listeners from the command line and from the file. Fails if two have the same address.
+pub fn all(arguments: &[String], file: Option<&Path>) -> anyhow::Result<Vec<Wish>> {
+    let mut specs: Vec<Wish> = arguments.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
     if let Some(file) = file {
-        let bytes = pem::read(file).with_context(|| format!("{} cannot be read", file.display()))?;
-        let text = String::from_utf8(bytes).with_context(|| format!("{} is no text", file.display()))?;
+        let bytes = pem::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+        let text =
+            String::from_utf8(bytes).with_context(|| format!("{} is not valid UTF-8", file.display()))?;
         for (number, line) in text.lines().enumerate() {
             let line = line.split('#').next().unwrap_or_default().trim();
             if !line.is_empty() {
-                let wish = line.parse().with_context(|| format!("{}:{}", file.display(), number + 1))?;
-                wishes.push(wish);
+                let spec = line.parse().with_context(|| format!("{}:{}", file.display(), number + 1))?;
+                specs.push(spec);
             }
         }
     }
-    let mut places: Vec<&At> = wishes.iter().map(|wish| &wish.at).collect();
-    places.sort();
-    if let Some(pair) = places.windows(2).find(|pair| pair[0] == pair[1]) {
+    let mut addresses: Vec<&At> = specs.iter().map(|spec| &spec.at).collect();
+    addresses.sort();
+    if let Some(pair) = addresses.windows(2).find(|pair| pair[0] == pair[1]) {
         bail!("there are two listeners at {}", pair[0]);
     }
-    Ok(wishes)
+    Ok(specs)
 }
 
 impl FromStr for Wish {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let wrong = |why: &str| {
-            anyhow!("`{text}` is no listener: {why} (write ADDRESS=CLUSTER or ADDRESS=CLUSTER:replicas)")
+        let invalid = |reason: &str| {
+            anyhow!(
+                "invalid listener `{text}`: {reason} (expected ADDRESS=CLUSTER or ADDRESS=CLUSTER:replicas)"
+            )
         };
-        let (at, rest) = text.split_once('=').ok_or_else(|| wrong("no `=`"))?;
-        let mut words = rest.split(',').map(str::trim);
-        let whom = words.next().unwrap_or_default();
-        let (cluster, replicas) = match whom.strip_suffix(":replicas") {
+        let (at, rest) = text.split_once('=').ok_or_else(|| invalid("`=` is missing"))?;
+        let mut items = rest.split(',').map(str::trim);
+        let target = items.next().unwrap_or_default();
+        let (cluster, replicas) = match target.strip_suffix(":replicas") {
             Some(cluster) => (cluster, true),
-            None => (whom.strip_suffix(":primary").unwrap_or(whom), false),
+            None => (target.strip_suffix(":primary").unwrap_or(target), false),
         };
         if cluster.is_empty() {
-            return Err(wrong("no cluster"));
+            return Err(invalid("the cluster is missing"));
         }
         let (mut max_lag_s, mut datacenter, mut or_primary, mut proxy_protocol) = (None, None, false, false);
-        for word in words {
-            match word.split_once('=').unwrap_or((word, "")) {
+        for option in items {
+            match option.split_once('=').unwrap_or((option, "")) {
                 ("proxy-protocol", "") => proxy_protocol = true,
                 ("or-primary", "") if replicas => or_primary = true,
                 ("datacenter", name) if replicas && !name.is_empty() => datacenter = Some(name.to_owned()),
                 ("max-lag", lag) if replicas => {
                     let seconds = lag.strip_suffix('s').and_then(|number| number.parse().ok());
-                    max_lag_s =
-                        Some(seconds.ok_or_else(|| wrong("`max-lag` is whole seconds, such as max-lag=5s"))?);
+                    max_lag_s = Some(
+                        seconds
+                            .ok_or_else(|| invalid("`max-lag` must be whole seconds, such as max-lag=5s"))?,
+                    );
                 }
                 ("or-primary" | "datacenter" | "max-lag", _) => {
-                    return Err(wrong(&format!("`{word}` belongs to :replicas")));
+                    return Err(invalid(&format!("`{option}` requires :replicas")));
                 }
                 _ => {
-                    return Err(wrong(&format!(
-                        "`{word}` is no option; there are max-lag=TIME, datacenter=NAME, or-primary and proxy-protocol"
+                    return Err(invalid(&format!(
+                        "unknown option `{option}`; valid options are max-lag=TIME, datacenter=NAME, \
+                         or-primary and proxy-protocol"
                     )));
                 }
             }
@@ -116,7 +117,7 @@ impl FromStr for Wish {
             false => To::Primary,
         };
         Ok(Self {
-            at: at.trim().parse().map_err(|why: anyhow::Error| wrong(&why.to_string()))?,
+            at: at.trim().parse().map_err(|reason: anyhow::Error| invalid(&reason.to_string()))?,
             cluster: cluster.to_owned(),
             to,
             proxy_protocol,
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_is_one_word() {
+    fn parses_addresses_targets_and_options() {
         let plain = read("127.0.0.1:3306=orders");
         assert_eq!((plain.cluster.as_str(), plain.to, plain.proxy_protocol), ("orders", To::Primary, false));
         assert_eq!(read("/run/orders.sock=db1.example:3306").cluster, "db1.example:3306");
@@ -177,16 +178,16 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_a_reason() {
+    fn invalid_listeners_are_rejected_with_a_reason() {
         for (text, why) in [
-            ("orders", "no `=`"),
-            ("127.0.0.1:3306=", "no cluster"),
-            ("127.0.0.1:3306=:replicas", "no cluster"),
-            ("127.0.0.1=orders", "no port"),
+            ("orders", "`=` is missing"),
+            ("127.0.0.1:3306=", "the cluster is missing"),
+            ("127.0.0.1:3306=:replicas", "the cluster is missing"),
+            ("127.0.0.1=orders", "port"),
             ("systemd:=orders", "needs a name"),
-            ("127.0.0.1:1=orders,max-lag=5s", "belongs to :replicas"),
+            ("127.0.0.1:1=orders,max-lag=5s", "requires :replicas"),
             ("127.0.0.1:1=orders:replicas,max-lag=5", "whole seconds"),
-            ("127.0.0.1:1=orders,fast", "`fast` is no option"),
+            ("127.0.0.1:1=orders,fast", "unknown option `fast`"),
         ] {
             let error = text.parse::<Wish>().unwrap_err().to_string();
             assert!(error.contains(why), "{text}: {error}");
@@ -194,15 +195,15 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_one_a_line() {
-        let file = std::env::temp_dir().join(format!("quorate-wishes-{}", std::process::id()));
+    fn loads_one_listener_per_line() {
+        let file = std::env::temp_dir().join(format!("quorate-listeners-{}", std::process::id()));
         std::fs::write(&file, "# all\n127.0.0.1:1=orders # main\n\n127.0.0.1:2=orders:replicas\n").unwrap();
         assert_eq!(all(&["127.0.0.1:3=users".into()], Some(&file)).unwrap().len(), 3);
         let twice = all(&["127.0.0.1:1=users".into()], Some(&file)).unwrap_err().to_string();
         assert!(twice.contains("two listeners at 127.0.0.1:1"), "{twice}");
         std::fs::write(&file, "\nnonsense\n").unwrap();
         let wrong = format!("{:#}", all(&[], Some(&file)).unwrap_err());
-        assert!(wrong.contains(":2: `nonsense` is no listener"), "{wrong}");
+        assert!(wrong.contains(":2: invalid listener `nonsense`"), "{wrong}");
         std::fs::remove_file(&file).unwrap();
     }
 }

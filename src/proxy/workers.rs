@@ -1,4 +1,5 @@
-//! Threads that forward, each with a loop of its own: a connection stays on one of them, and no thread wakes another for it.
+//! The forwarding threads. Each has its own runtime and a connection stays on one thread, which avoids
+//! cross-thread wakeups.
 
 use std::{
     future::{Future, pending},
@@ -13,7 +14,7 @@ use std::{
 
 use tokio::runtime::{Builder, Handle};
 
-/// All of them.
+/// The pool of forwarding threads.
 pub struct Workers(Vec<Worker>);
 
 struct Worker {
@@ -22,13 +23,13 @@ struct Worker {
 }
 
 impl Workers {
-    /// So many, or one for each processor.
+    /// Starts `count` threads, or one per CPU.
     pub fn start(count: Option<NonZeroUsize>) -> io::Result<Self> {
         let count = count.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get);
         (0..count).map(Worker::start).collect::<io::Result<_>>().map(Self)
     }
 
-    /// Gives a connection to the one that has the fewest.
+    /// Runs a connection on the thread that has the fewest connections.
     pub fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {
         let Some(worker) = self.0.iter().min_by_key(|worker| worker.busy.load(Relaxed)) else { return };
         let busy = worker.busy.clone();
