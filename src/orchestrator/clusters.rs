@@ -1,4 +1,4 @@
-//! Words that read clusters and servers.
+//! Endpoints that read clusters and servers.
 
 use serde_json::{Value, json};
 
@@ -14,13 +14,13 @@ use super::{
 };
 use crate::proto::v1 as pb;
 
-/// Replicas named for each purpose when a schema is changed.
+/// The number of replicas per category that `cluster-osc-replicas` returns.
 const OF_EACH: usize = 2;
 
-/// Answers those; `None` for other words.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
-    let (word, parts) = asked.route();
-    let found = match (word, &parts[..]) {
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    let result = match (endpoint, &parts[..]) {
         ("clusters", []) => of_all(group, |all| all.iter().map(fleet::name).collect()).await,
         ("clusters-info", []) => of_all(group, |all| all.iter().map(info).collect()).await,
         ("masters", []) => of_all(group, |all| all.iter().filter_map(writable_primary).collect()).await,
@@ -30,7 +30,7 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
                 |cluster: &pb::Cluster| cluster.members.iter().map(|m| instance::key(&m.address)).collect();
             of_all(group, |all| all.iter().flat_map::<Vec<Value>, _>(keys).collect()).await
         }
-        ("search", []) => search(group, asked.said("s")).await,
+        ("search", []) => search(group, request.said("s")).await,
         ("search", [text]) => search(group, text).await,
         ("downtimed", []) => members(group, "", is_downtimed).await,
         ("downtimed", [hint]) => members(group, hint, is_downtimed).await,
@@ -49,18 +49,20 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         ("instance-replicas", [host, port]) => fleet::server(group, host, port)
             .await
             .and_then(|server| Answer::plain(instance::list(&server.cluster, server.replicas()))),
-        ("topology" | "topology-tabulated" | "topology-tags", [..]) => topology(group, word, &parts).await,
+        ("topology" | "topology-tabulated" | "topology-tags", [..]) => {
+            topology(group, endpoint, &parts).await
+        }
         ("replication-analysis", []) => analyses(group, None, None).await,
         ("replication-analysis", [hint]) => analyses(group, Some(hint), None).await,
         ("replication-analysis", ["instance", host, port]) => match fleet::server(group, host, port).await {
             Ok(server) => analyses(group, Some(server.address()), Some(server.address())).await,
             Err(unknown) => Err(unknown),
         },
-        ("can-replicate-from" | "can-replicate-from-gtid", [host, port, below, its_port]) => {
-            can_follow(group, (host, port), (below, its_port)).await
+        ("can-replicate-from" | "can-replicate-from-gtid", [host, port, source_host, source_port]) => {
+            can_follow(group, (host, port), (source_host, source_port)).await
         }
         ("locate-gtid-errant", [host, port]) => errant_binlogs(group, host, port).await,
-        ("find", []) => find(group, asked.said("pattern")).await,
+        ("find", []) => find(group, request.said("pattern")).await,
         ("lost-in-recovery", []) => members(group, "", is_lost).await,
         ("instance-status", [host, port]) => fleet::server(group, host, port)
             .await
@@ -71,28 +73,28 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
             .and_then(|server| Answer::done("Instance resolved", instance::key(server.address()))),
         _ => return None,
     };
-    Some(found)
+    Some(result)
 }
 
-/// What is left of one server after something was done to it.
+/// Returns a server as orchestrator's instance object.
 pub fn one(server: &Server) -> Value {
     instance::of(&server.cluster, server.member())
 }
 
-async fn of_all(group: &dyn Group, tell: impl FnOnce(&[pb::Cluster]) -> Value) -> Told {
-    Answer::plain(tell(&fleet::all(group).await?))
+async fn of_all(group: &dyn Group, render: impl FnOnce(&[pb::Cluster]) -> Value) -> Told {
+    Answer::plain(render(&fleet::all(group).await?))
 }
 
-/// Servers of one cluster, or of all where no hint is given.
-async fn members(group: &dyn Group, hint: &str, wanted: impl Fn(&pb::Cluster, &pb::Member) -> bool) -> Told {
+/// Lists the matching servers of one cluster, or of all clusters if `hint` is empty.
+async fn members(group: &dyn Group, hint: &str, matches: impl Fn(&pb::Cluster, &pb::Member) -> bool) -> Told {
     let clusters = match hint {
         "" => fleet::all(group).await?,
         hint => vec![fleet::cluster(group, hint).await?],
     };
-    let of_each = clusters.iter().flat_map(|cluster| {
-        instance::list(cluster, cluster.members.iter().filter(|member| wanted(cluster, member)))
+    let instances = clusters.iter().flat_map(|cluster| {
+        instance::list(cluster, cluster.members.iter().filter(|member| matches(cluster, member)))
     });
-    Answer::plain(of_each.collect::<Vec<_>>())
+    Answer::plain(instances.collect::<Vec<_>>())
 }
 
 fn is_downtimed(cluster: &pb::Cluster, member: &pb::Member) -> bool {
@@ -121,11 +123,8 @@ async fn errant_binlogs(group: &dyn Group, host: &str, port: &str) -> Told {
     binlogs.retain(|binlog| !binlog.is_empty());
     binlogs.dedup();
     if binlogs.is_empty() {
-        let why = if errant.unread.is_empty() { "they may have been purged" } else { &errant.unread };
-        return Err(Failed::unknown(format!(
-            "no binlog of {server} was found to hold {}: {why}",
-            errant.set
-        )));
+        let cause = if errant.unread.is_empty() { "they may have been purged" } else { &errant.unread };
+        return Err(Failed::unknown(format!("no binlog of {server} contains {}: {cause}", errant.set)));
     }
     Answer::done("located errant GTID", binlogs)
 }
@@ -145,24 +144,25 @@ async fn whole_of(group: &dyn Group, host: &str, port: &str) -> Told {
     Answer::plain(instance::list(&server.cluster, &server.cluster.members))
 }
 
-/// By any part of what people call a server or its cluster by.
+/// Lists the servers whose address, version, cluster name or cluster alias contains `text`, or whose
+/// `server_id` equals it.
 async fn search(group: &dyn Group, text: &str) -> Told {
-    let holds = |cluster: &pb::Cluster, member: &pb::Member| {
+    let matches = |cluster: &pb::Cluster, member: &pb::Member| {
         let names = [&member.address, &member.version, &cluster.alias];
         names.into_iter().any(|name| name.contains(text))
             || fleet::name(cluster).contains(text)
             || member.server_id.to_string() == text
     };
-    let mut found = members(group, "", holds).await?;
-    // From the top down, and of one depth the busiest source first.
-    let place = |one: &Value| {
-        (one["ReplicationDepth"].as_u64(), std::cmp::Reverse(one["Replicas"].as_array().map(Vec::len)))
+    let mut found = members(group, "", matches).await?;
+    // Sort by replication depth, then by descending number of replicas.
+    let sort_key = |server: &Value| {
+        (server["ReplicationDepth"].as_u64(), std::cmp::Reverse(server["Replicas"].as_array().map(Vec::len)))
     };
-    found.body.as_array_mut().into_iter().for_each(|all| all.sort_by_key(place));
+    found.body.as_array_mut().into_iter().for_each(|all| all.sort_by_key(sort_key));
     Ok(found)
 }
 
-/// One line of a list of clusters.
+/// Returns a cluster's entry in `clusters-info`.
 pub fn info(cluster: &pb::Cluster) -> Value {
     let enabled = cluster.recoveries.as_ref().is_none_or(|switch| switch.enabled);
     let is_filtered_out = cluster.paused.iter().any(|refusal| {
@@ -194,26 +194,28 @@ async fn primary(group: &dyn Group, hint: &str) -> Told {
     Answer::plain(instance::of(&cluster, primary))
 }
 
-/// Replicas by whose lag a change of a schema is paced: the busiest intermediate sources, some below them, and some that have none.
+/// Lists the replicas whose lag an online schema change should throttle on: the intermediate sources with the
+/// most replicas, some of their replicas, some third-tier replicas, and some leaf replicas of the primary.
 async fn schema_replicas(group: &dyn Group, hint: &str) -> Told {
     let cluster = fleet::cluster(group, hint).await?;
-    let below = |member: &pb::Member| fleet::replicas(&cluster, member).count();
-    let fit = |depth: u32| cluster.members.iter().filter(move |m| m.depth == depth && is_fresh(m));
-    let mut between: Vec<&pb::Member> = fit(1).filter(|member| below(member) > 0).collect();
-    between.sort_by_key(|member| std::cmp::Reverse(below(member)));
-    between.truncate(OF_EACH);
-    let share = if between.len() == 1 { OF_EACH } else { 1 };
-    let under = between.iter().flat_map(|source| {
+    let replica_count = |member: &pb::Member| fleet::replicas(&cluster, member).count();
+    let reachable_at = |depth: u32| cluster.members.iter().filter(move |m| m.depth == depth && is_fresh(m));
+    let mut intermediates: Vec<&pb::Member> =
+        reachable_at(1).filter(|member| replica_count(member) > 0).collect();
+    intermediates.sort_by_key(|member| std::cmp::Reverse(replica_count(member)));
+    intermediates.truncate(OF_EACH);
+    let share = if intermediates.len() == 1 { OF_EACH } else { 1 };
+    let second_tier = intermediates.iter().flat_map(|source| {
         fleet::replicas(&cluster, source).filter(|replica| is_fresh(replica)).take(share).collect::<Vec<_>>()
     });
-    let mut chosen: Vec<&pb::Member> = between.iter().copied().chain(under).collect();
-    chosen.extend(fit(3).take(OF_EACH));
-    chosen.extend(fit(1).filter(|member| below(member) == 0).take(OF_EACH));
+    let mut chosen: Vec<&pb::Member> = intermediates.iter().copied().chain(second_tier).collect();
+    chosen.extend(reachable_at(3).take(OF_EACH));
+    chosen.extend(reachable_at(1).filter(|member| replica_count(member) == 0).take(OF_EACH));
     Answer::plain(chosen.into_iter().map(|member| instance::of(&cluster, member)).collect::<Vec<_>>())
 }
 
-async fn topology(group: &dyn Group, word: &str, parts: &[&str]) -> Told {
-    let form = match word {
+async fn topology(group: &dyn Group, endpoint: &str, parts: &[&str]) -> Told {
+    let form = match endpoint {
         "topology-tabulated" => Form::Tabulated,
         "topology-tags" => Form::Tags,
         _ => Form::Plain,
@@ -221,7 +223,7 @@ async fn topology(group: &dyn Group, word: &str, parts: &[&str]) -> Told {
     let cluster = match parts {
         [hint] => fleet::cluster(group, hint).await?,
         [host, port] => fleet::server(group, host, port).await?.cluster,
-        _ => return Err(Failed::invalid("whose topology? Name a cluster or one of its servers")),
+        _ => return Err(Failed::invalid("the cluster is missing; name a cluster or one of its servers")),
     };
     Answer::done(format!("Topology for cluster {}", fleet::name(&cluster)), tree::text(&cluster, form))
 }
@@ -235,10 +237,10 @@ async fn analyses(group: &dyn Group, hint: Option<&str>, server: Option<&str>) -
     Answer::done("Analysis", found.collect::<Vec<_>>())
 }
 
-/// Whether a server could replicate from another one: what the group says of the move, which is only planned.
-async fn can_follow(group: &dyn Group, who: (&str, &str), below: (&str, &str)) -> Told {
-    let server = fleet::server(group, who.0, who.1).await?;
-    let target = fleet::server(group, below.0, below.1).await?;
+/// Checks whether a server could replicate from another, by planning the move without running it.
+async fn can_follow(group: &dyn Group, replica: (&str, &str), source: (&str, &str)) -> Told {
+    let server = fleet::server(group, replica.0, replica.1).await?;
+    let target = fleet::server(group, source.0, source.1).await?;
     let key = instance::key(target.address());
     if server.member().source_server != target.member().server || !Threads::of(server.member()).run() {
         super::moves::plan_below(group, server.address(), target.address()).await?;

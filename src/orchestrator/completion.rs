@@ -12,7 +12,8 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// The most servers of one response whose binlog position is read. Each costs a connection to the server.
+/// Binlog positions are omitted from a response with more servers than this, because each costs a connection
+/// to the server.
 const POSITIONS_MAX: usize = 100;
 const POSITION: &str = "SelfBinlogCoordinates";
 const REPAIRS_SOURCES: &str = "HasAutomatedIntermediateMasterRecovery";

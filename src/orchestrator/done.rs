@@ -1,34 +1,34 @@
-//! What is answered, in the shape that orchestrator gave it.
+//! Responses in orchestrator's format.
 
 use serde_json::{Value, json};
 
 use super::group::Failed;
 
-/// An HTTP status and JSON.
+/// An HTTP status and a JSON body.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
-    /// 200, or what is wrong.
+    /// The HTTP status code.
     pub status: u16,
-    /// What the reader gets.
     pub body: Value,
 }
 
-/// An answer, or why there is none.
+/// The result of handling a request.
 pub type Told = Result<Answer, Failed>;
 
 impl Answer {
-    /// What was asked for, as it is.
+    /// Returns a response whose body is the bare value.
     pub fn plain(body: impl Into<Value>) -> Told {
         Ok(Self { status: 200, body: body.into() })
     }
 
-    /// What was done, in words, and what scripts read of it.
+    /// Returns orchestrator's `OK` envelope, with a human-readable message and details for scripts.
     pub fn done(message: impl Into<String>, details: impl Into<Value>) -> Told {
         let body = json!({ "Code": "OK", "Message": message.into(), "Details": details.into() });
         Ok(Self { status: 200, body })
     }
 
-    /// Why nothing was done. orchestrator says 500 to everything; who has no right is told so.
+    /// Returns orchestrator's `ERROR` envelope. The status is 500 as in orchestrator, except for
+    /// authentication and permission errors.
     pub fn failed(failed: &Failed) -> Self {
         let status = match failed.reason.as_str() {
             "NAME_NEEDED" => 401,

@@ -1,23 +1,24 @@
-//! Errant transactions as orchestrator counts and writes them.
+//! Errant transactions in orchestrator's definition and format.
 
 use crate::{
     model::{gtid::GtidSet, server::Flavor},
     proto::v1 as pb,
 };
 
-/// What a server holds that neither the primary nor its own source does: so they show where they came in, and not on all below.
+/// Returns the transactions that a server has but neither the primary nor its own source has. Errant
+/// transactions are thus reported where they originated, and not on every replica below.
 pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> String {
     let ahead = member.live.as_ref().map_or("", |live| &live.gtid_ahead);
     let Some(set) = GtidSet::parse(Flavor::MySql, ahead).ok().filter(|set| !set.is_empty()) else {
         return ahead.to_owned();
     };
     let source = cluster.members.iter().find(|other| other.server == member.source_server);
-    let above =
+    let inherited =
         source.and_then(|source| GtidSet::parse(Flavor::MySql, &source.live.as_ref()?.gtid_ahead).ok());
-    as_mysql_prints(&above.iter().fold(set, |set, above| set.subtract(above)).to_string())
+    as_mysql_prints(&inherited.iter().fold(set, |set, inherited| set.subtract(inherited)).to_string())
 }
 
-/// Each UUID once, with all its tags behind it.
+/// Formats a GTID set as MySQL does: each UUID once, followed by all its tags.
 fn as_mysql_prints(set: &str) -> String {
     let parts: Vec<(&str, &str)> = set.split(',').filter_map(|part| part.split_once(':')).collect();
     let joined = |same: &[(&str, &str)]| {
@@ -31,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_show_where_they_came_in() {
+    fn errant_transactions_are_reported_only_at_their_origin() {
         const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
         let member = |server: &str, source: &str| pb::Member {
             server: server.into(),

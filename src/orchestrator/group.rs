@@ -1,4 +1,4 @@
-//! The calls of `quorate.v1` that these words are made of, whichever way they reach a node.
+//! The `quorate.v1` calls that the endpoints use, independent of the transport to the node.
 
 use bytes::{Buf as _, BufMut as _};
 use prost::Message;
@@ -10,50 +10,50 @@ use tonic::{
 
 use crate::proto::{Effect, v1 as pb};
 
-/// Why there is no answer of the kind that was asked for.
+/// The error of a request or call.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Failed {
-    /// Stable upper-case name (docs/refusals.md).
+    /// A stable upper-case code; see docs/refusals.md.
     pub reason: String,
-    /// One sentence.
+    /// A human-readable message.
     pub text: String,
-    /// What scripts read besides.
+    /// The `Details` field of the response, which scripts read.
     pub details: Value,
 }
 
 impl Failed {
-    /// Of this reason.
+    /// Creates an error without details.
     pub fn new(reason: &str, text: impl Into<String>) -> Self {
         Self { reason: reason.to_owned(), text: text.into(), details: Value::Null }
     }
 
-    /// What makes no sense.
+    /// Creates an `INVALID_ARGUMENT` error.
     pub fn invalid(text: impl Into<String>) -> Self {
         Self::new("INVALID_ARGUMENT", text)
     }
 
-    /// Nothing of this name.
+    /// Creates a `NOT_FOUND` error.
     pub fn unknown(text: impl Into<String>) -> Self {
         Self::new("NOT_FOUND", text)
     }
 }
 
-/// The group, as whoever asks reaches it.
+/// A client of the Raft group, which makes calls with the caller's identity.
 #[tonic::async_trait]
 pub trait Group: Send + Sync {
-    /// Calls `/PACKAGE.SERVICE/METHOD` with a message, and gets one.
+    /// Calls `/PACKAGE.SERVICE/METHOD` with an encoded request and returns the encoded response.
     async fn call(&self, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, Failed>;
 
-    /// Whether the node that is asked leads.
+    /// Returns whether the node that receives the calls is the leader.
     async fn leads(&self) -> Result<bool, Failed> {
         let status = ask(self, pb::StatusRequest { stale: true }).await?;
         Ok(status.leader != 0 && status.leader == status.answered_by)
     }
 }
 
-/// A request with its method and its answer.
+/// A request message with its gRPC method and response type.
 pub trait Call: Message {
-    /// What comes back.
+    /// The response message.
     type Answer: Message + Default;
     /// `/PACKAGE.SERVICE/METHOD`.
     const PATH: &'static str;
@@ -120,18 +120,19 @@ calls! {
     }
 }
 
-/// Whether a call changes nothing.
+/// Returns whether the method at this path is read-only.
 pub fn reads(path: &str) -> bool {
     Effect::of(path) == Some(Effect::Read)
 }
 
-/// Asks one.
+/// Sends a request and decodes the response.
 pub async fn ask<C: Call, G: Group + ?Sized>(group: &G, request: C) -> Result<C::Answer, Failed> {
     let answer = group.call(C::PATH, request.encode_to_vec()).await?;
-    C::Answer::decode(&answer[..]).map_err(|error| Failed::new("INTERNAL", format!("the answer: {error}")))
+    C::Answer::decode(&answer[..])
+        .map_err(|error| Failed::new("INTERNAL", format!("cannot decode the node's response: {error}")))
 }
 
-/// Messages as they are on the wire.
+/// A codec that passes encoded messages through unchanged.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Raw;
 
@@ -175,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_call_is_one_of_the_api() {
+    fn every_call_matches_the_proto_definition() {
         for (path, request, answer) in PATHS {
             let method = crate::proto::method(path).unwrap_or_else(|| panic!("there is no {path}"));
             assert_eq!((method.input().name(), method.output().name()), (*request, *answer), "{path}");

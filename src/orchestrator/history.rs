@@ -1,4 +1,4 @@
-//! Words that read what happened.
+//! Endpoints that read the audit log and the recovery history.
 
 use serde_json::{Value, json};
 
@@ -11,19 +11,19 @@ use super::{
 };
 use crate::proto::v1 as pb;
 
-/// Entries of one page.
+/// The number of entries per page.
 const PAGE: usize = 20;
-/// Most recoveries that a node tells at once.
+/// The maximum number of recoveries that a node returns in one response.
 pub const RECOVERIES_MAX: u32 = 1_000;
-/// Most events that a node tells at once.
+/// The maximum number of events that a node returns in one response.
 const EVENTS_MAX: usize = 10_000;
 
-/// Answers those; `None` for other words.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
-    let (word, parts) = asked.route();
-    let open_only = asked.said("unacknowledged") == "true";
-    let wanted = move |record: &pb::RecoveryRecord| !open_only || record.acknowledged.is_none();
-    let told = match (word, &parts[..]) {
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    let unacknowledged_only = request.said("unacknowledged") == "true";
+    let wanted = move |record: &pb::RecoveryRecord| !unacknowledged_only || record.acknowledged.is_none();
+    let result = match (endpoint, &parts[..]) {
         ("audit", []) => audit(group, "", "0").await,
         ("audit", [page]) => audit(group, "", page).await,
         ("audit", ["instance", host, port]) => audit(group, &format!("{host}:{port}"), "0").await,
@@ -50,20 +50,20 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         ("blocked-recoveries", ["cluster", cluster]) => blocked(group, cluster).await,
         _ => return None,
     };
-    Some(told)
+    Some(result)
 }
 
 fn is_running(record: &pb::RecoveryRecord) -> bool {
     record.state() == pb::RecoveryState::Running
 }
 
-/// orchestrator holds a recovery recent for as long as nobody has acknowledged it.
+/// Returns whether a recovery is recent in orchestrator's sense: running or not yet acknowledged.
 fn is_recent(record: &pb::RecoveryRecord) -> bool {
     is_running(record) || record.acknowledged.is_none()
 }
 
 fn page_of(text: &str) -> Result<usize, Failed> {
-    text.parse().map_err(|_| Failed::invalid(format!("`{text}` is no page: the first is 0")))
+    text.parse().map_err(|_| Failed::invalid(format!("invalid page number `{text}`; pages start at 0")))
 }
 
 async fn audit(group: &dyn Group, server: &str, page: &str) -> Told {
@@ -99,12 +99,12 @@ async fn recoveries(
         hint => fleet::cluster(group, hint).await?.cluster,
     };
     let request = pb::ListRecoveriesRequest { cluster, limit: RECOVERIES_MAX, ..Default::default() };
-    let known = ask(group, request).await?.recoveries;
-    let told = known.iter().filter(|record| wanted(record)).skip(page.saturating_mul(PAGE)).take(PAGE);
-    Answer::plain(told.map(recovery).collect::<Vec<_>>())
+    let records = ask(group, request).await?.recoveries;
+    let selected = records.iter().filter(|record| wanted(record)).skip(page.saturating_mul(PAGE)).take(PAGE);
+    Answer::plain(selected.map(recovery).collect::<Vec<_>>())
 }
 
-/// One recovery, or change of roles.
+/// Returns a recovery or switchover as orchestrator's recovery object.
 pub fn recovery(record: &pb::RecoveryRecord) -> Value {
     let succeeded = record.state() == pb::RecoveryState::Succeeded;
     let successor = Some(&record.new_primary).filter(|_| succeeded).map(|address| key(address));
@@ -173,7 +173,7 @@ async fn blocked(group: &dyn Group, cluster: &str) -> Told {
         "" => fleet::all(group).await?,
         hint => vec![fleet::cluster(group, hint).await?],
     };
-    let of_each = clusters.iter().flat_map(|cluster| {
+    let entries = clusters.iter().flat_map(|cluster| {
         cluster.blocks.iter().map(|block| {
             json!({
                 "FailedInstanceKey": key(&fleet::name(cluster)),
@@ -184,5 +184,5 @@ async fn blocked(group: &dyn Group, cluster: &str) -> Told {
             })
         })
     });
-    Answer::plain(of_each.collect::<Vec<_>>())
+    Answer::plain(entries.collect::<Vec<_>>())
 }

@@ -1,5 +1,5 @@
-//! A server as orchestrator describes one, key by key. What Quorate does not read has the value that orchestrator gives to what it
-//! could not read.
+//! Builds orchestrator's instance object for a server. Fields that Quorate does not probe get the value that
+//! orchestrator uses for unknown.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,14 +11,14 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// `{"Hostname": ..., "Port": ...}`; both empty where there is no address.
+/// Returns `{"Hostname": ..., "Port": ...}`. An invalid or empty address gives an empty host name and port 0.
 pub fn key(address: &str) -> Value {
     let address: Option<Address> = address.parse().ok();
     let (host, port) = address.map_or((String::new(), 0), |address| (address.host, address.port));
     json!({ "Hostname": host, "Port": port })
 }
 
-/// Seconds, as `2026-01-31 12:34:56`.
+/// Formats a time as `2026-01-31 12:34:56`. Returns an empty string for 0.
 pub fn timestamp(unix_ms: u64) -> String {
     match unix_ms {
         0 => String::new(),
@@ -26,22 +26,21 @@ pub fn timestamp(unix_ms: u64) -> String {
     }
 }
 
-/// Wall time.
+/// Returns the current Unix time in milliseconds.
 pub fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-/// What a thread of replication does: 1 runs, 0 is stopped, 2 is something else, -1 is not there.
+/// The states of the replication threads in orchestrator's encoding: 1 running, 0 stopped, 2 other, -1 not
+/// configured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Threads {
-    /// Receives.
     pub io: i8,
-    /// Applies.
     pub sql: i8,
 }
 
 impl Threads {
-    /// Of a server as it was read last.
+    /// Returns the thread states from the server's last probe.
     pub fn of(member: &pb::Member) -> Self {
         let live = member.live.as_ref();
         let io = match live.map_or("", |live| live.receiver.as_str()) {
@@ -54,50 +53,51 @@ impl Threads {
         Self { io, sql }
     }
 
-    /// Both run.
+    /// Returns whether both threads are running.
     pub fn run(self) -> bool {
         self.io == 1 && self.sql == 1
     }
 }
 
-/// Whether its last answer is recent, and it answered the last time.
+/// Returns whether the server's last probe succeeded and is recent.
 pub fn is_fresh(member: &pb::Member) -> bool {
     member.live.as_ref().is_some_and(|live| live.fresh)
 }
 
-/// Transactions that it holds alone.
+/// Returns the transactions that the server has and the primary lacks.
 pub fn errant(member: &pb::Member) -> &str {
     member.live.as_ref().map_or("", |live| live.gtid_ahead.as_str())
 }
 
-/// Its downtime. Scripts know who was lost in a recovery by one of that reason; here it lasts until the server is back.
+/// Returns a server's downtime. Scripts recognize servers that were lost in a recovery by a downtime with the
+/// reason `lost-in-recovery`, so one is reported until such a server rejoins.
 pub fn downtime(cluster: &pb::Cluster, member: &pb::Member) -> Option<pb::Pause> {
     const YEAR_MS: u64 = 365 * 86_400_000;
-    let is_dead_half =
+    let is_dead_co_primary =
         |problem: &pb::Problem| problem.code == "DeadCoPrimary" && problem.server == member.address;
     let is_lost = matches!(member.state(), pb::MemberState::Replaced | pb::MemberState::Quarantined)
-        || cluster.problems.iter().any(is_dead_half);
+        || cluster.problems.iter().any(is_dead_co_primary);
     let lost = || pb::Pause { by: "quorate".into(), why: "lost-in-recovery".into(), left_ms: YEAR_MS };
     member.downtime.clone().or_else(|| is_lost.then(lost))
 }
 
-/// A whole list.
+/// Returns the instance objects of these members, sorted by host and port.
 pub fn list<'a>(cluster: &pb::Cluster, members: impl IntoIterator<Item = &'a pb::Member>) -> Vec<Value> {
     let mut members: Vec<&pb::Member> = members.into_iter().collect();
     members.sort_by_key(|member| place(&member.address));
     members.into_iter().map(|member| of(cluster, member)).collect()
 }
 
-/// Lists are ordered by host and port.
+/// Returns the key that sorts addresses by host and port.
 pub fn place(address: &str) -> (String, u16) {
     let address: Option<Address> = address.parse().ok();
     address.map(|address| (address.host, address.port)).unwrap_or_default()
 }
 
-/// One server.
+/// Returns the instance object of one server.
 pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
-    let none = pb::Live::default();
-    let live = member.live.as_ref().unwrap_or(&none);
+    let unprobed = pb::Live::default();
+    let live = member.live.as_ref().unwrap_or(&unprobed);
     let threads = Threads::of(member);
     let is_mariadb = cluster.flavor == "mariadb";
     let is_primary = member.role() == pb::Role::Primary;
@@ -127,7 +127,7 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
         "AncestryUUID": if is_mariadb { String::new() } else { ancestry(cluster, member) },
         "IsDetachedMaster": false,
     });
-    let place = json!({
+    let topology = json!({
         "HasReplicationFilters": live.filtered,
         "GTIDMode": match (is_mariadb, live.gtid_on) { (true, _) => "", (_, true) => "ON", _ => "OFF" },
         "SupportsOracleGTID": live.gtid_on && !is_mariadb,
@@ -188,7 +188,7 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
         "ReplicationGroupMembers": [],
         "ReplicationGroupPrimaryInstanceKey": key(""),
     });
-    let care = json!({
+    let operations = json!({
         "LastSeenTimestamp": timestamp(seen_ms),
         "IsLastCheckValid": live.fresh,
         "IsUpToDate": live.fresh,
@@ -203,7 +203,7 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
         "ElapsedDowntime": 0,
         "Problems": problems(member),
     });
-    for more in [place, replication, groups, care] {
+    for more in [topology, replication, groups, operations] {
         if let (Value::Object(all), Value::Object(more)) = (&mut instance, more) {
             all.extend(more);
         }
@@ -211,18 +211,19 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
     instance
 }
 
-/// The UUIDs from the primary down to it.
+/// Returns the server UUIDs from the primary down to this member, separated by commas.
 fn ancestry(cluster: &pb::Cluster, member: &pb::Member) -> String {
-    let mut line = vec![member.server.as_str()];
-    let mut at = Some(member);
-    while let Some(above) =
-        at.map(|at| at.source_server.as_str()).filter(|of| !of.is_empty() && !line.contains(of))
+    let mut chain = vec![member.server.as_str()];
+    let mut current = Some(member);
+    while let Some(source) = current
+        .map(|current| current.source_server.as_str())
+        .filter(|id| !id.is_empty() && !chain.contains(id))
     {
-        line.push(above);
-        at = cluster.members.iter().find(|member| member.server == above);
+        chain.push(source);
+        current = cluster.members.iter().find(|member| member.server == source);
     }
-    line.reverse();
-    line.join(",")
+    chain.reverse();
+    chain.join(",")
 }
 
 fn sorted<'a>(members: impl Iterator<Item = &'a pb::Member>) -> Vec<Value> {
@@ -231,7 +232,7 @@ fn sorted<'a>(members: impl Iterator<Item = &'a pb::Member>) -> Vec<Value> {
     addresses.into_iter().map(key).collect()
 }
 
-/// As Go writes a number that may be missing.
+/// Returns a number in the JSON form of Go's `sql.NullInt64`.
 fn null_int(number: Option<u64>) -> Value {
     json!({ "Int64": number.unwrap_or_default(), "Valid": number.is_some() })
 }
@@ -242,7 +243,7 @@ pub fn coordinates(text: &str) -> Value {
     json!({ "LogFile": binlog, "LogPos": position.parse::<u64>().unwrap_or_default(), "Type": 0 })
 }
 
-/// orchestrator's names for what is wrong with a server.
+/// Returns orchestrator's names for a server's problems.
 pub fn problems(member: &pb::Member) -> Vec<&'static str> {
     let errant = Some("errant_gtid").filter(|_| !errant(member).is_empty());
     let status = match member.status.as_str() {

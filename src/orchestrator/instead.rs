@@ -1,4 +1,5 @@
-//! Words that have no meaning here: what is needless is said to be done, and of the others it is said what to do instead.
+//! Endpoints that Quorate does not implement. Unnecessary ones succeed without effect; the others fail with a
+//! hint at the alternative.
 
 use super::{
     asked::Asked,
@@ -7,81 +8,87 @@ use super::{
 };
 use crate::model::near::near;
 
-/// The result of these always holds here, so they succeed.
+/// Endpoints that succeed without doing anything, each with the reason why it is unnecessary.
 const NEEDLESS: &[(&str, &str)] = &[
-    ("hostname-resolve-cache", "names are resolved anew on each dial: there is no cache"),
-    ("reset-hostname-resolve-cache", "names are resolved anew on each dial: there is no cache"),
-    ("reload-cluster-alias", "an alias holds at once"),
+    ("hostname-resolve-cache", "host names are resolved on every connection, so there is no cache"),
+    ("reset-hostname-resolve-cache", "host names are resolved on every connection, so there is no cache"),
+    ("reload-cluster-alias", "aliases take effect immediately"),
 ];
 
-/// These do nothing, and their callers learn it.
+/// Endpoints that always fail, each with what to do instead.
 const INSTEAD: &[(&str, &str)] = &[
     (
         "enable-gtid",
-        "a replica keeps its way: set SOURCE_AUTO_POSITION=1 (MariaDB: MASTER_USE_GTID=slave_pos) on it",
+        "set SOURCE_AUTO_POSITION=1 (MariaDB: MASTER_USE_GTID=slave_pos) on the replica yourself",
     ),
-    ("disable-gtid", "replicas stay with GTID: without it nobody can be promoted safely"),
-    ("restart-replica-statements", "`restart-replica` does it; Quorate runs no statements of others"),
+    ("disable-gtid", "Quorate needs GTID to promote a replica safely"),
+    ("restart-replica-statements", "use `restart-replica`; Quorate does not run custom statements"),
     (
         "kill-query",
-        "`quorate switchover --kill-writers` ends what stands in its way; else KILL on the server",
+        "run KILL on the server, or use `quorate switchover --kill-writers` for sessions that block \
+         a switchover",
     ),
-    ("last-pseudo-gtid", "`relocate` looks for the last mark by itself (policy binlog_marks_ms)"),
-    ("master-equivalent", "no coordinates are kept: `relocate` finds them when it needs them"),
-    ("register-hostname-unresolve", "set `report_host` on the server: it is dialled there"),
-    ("deregister-hostname-unresolve", "set `report_host` on the server: it is dialled there"),
-    ("raft-add-peer", "`quorate nodes add ID=HOST:PORT`, then `quorate nodes make-voter ID`"),
-    ("raft-remove-peer", "`quorate nodes remove ID`"),
-    ("raft-follower-health-report", "nodes hear of each other by themselves: `quorate nodes status`"),
+    (
+        "last-pseudo-gtid",
+        "`relocate` finds the last Pseudo-GTID marker automatically (policy binlog_marks_ms)",
+    ),
+    ("master-equivalent", "equivalent coordinates are not stored; `relocate` finds them when needed"),
+    ("register-hostname-unresolve", "set `report_host` on the server; Quorate connects to that name"),
+    ("deregister-hostname-unresolve", "set `report_host` on the server; Quorate connects to that name"),
+    ("raft-add-peer", "run `quorate nodes add ID=HOST:PORT`, then `quorate nodes make-voter ID`"),
+    ("raft-remove-peer", "run `quorate nodes remove ID`"),
+    ("raft-follower-health-report", "nodes monitor each other automatically; see `quorate nodes status`"),
     (
         "reload-configuration",
-        "policy holds at once (`quorate policy set`); a node reloads its hooks and roles on SIGHUP",
+        "`quorate policy set` takes effect immediately, and a node reloads its hooks and roles on \
+         SIGHUP",
     ),
     ("raft-snapshot", "nodes compact their logs automatically; `quorate nodes backup` saves the state"),
     ("snapshot-topologies", "no snapshots are kept: `quorate events` lists every change"),
     ("replication-analysis-changelog", "`quorate events --kind verdict` lists what each node saw and when"),
-    ("headers", "this port does not repeat what it is sent"),
+    ("headers", "request headers are not echoed"),
 ];
 
-/// Words of agents on database hosts, and of measurements: by how they begin.
+/// Prefixes of the unsupported agent and metrics endpoints, with what to do instead.
 const KINDS: &[(&[&str], &str)] = &[
     (&["agent", "seed"], "there are no agents on database hosts: build replicas with your own backups"),
     (
         &["discovery-metrics", "discovery-queue", "backend-query", "write-buffer"],
-        "`/metrics` has what nodes measure (docs/monitoring.md)",
+        "use the Prometheus metrics at `/metrics` (docs/monitoring.md)",
     ),
 ];
 
-/// Whether orchestrator had this word, and it has no meaning here.
-pub fn is_word(word: &str) -> bool {
-    NEEDLESS.iter().any(|(known, _)| *known == word) || is_unsupported(word)
+/// Returns whether this is an orchestrator endpoint that is a no-op or unsupported in Quorate.
+pub fn is_word(endpoint: &str) -> bool {
+    NEEDLESS.iter().any(|(known, _)| *known == endpoint) || is_unsupported(endpoint)
 }
 
-/// Answers the endpoints whose result always holds; returns `None` for others.
-pub fn answer(asked: &Asked) -> Option<Told> {
-    let (_, why) = NEEDLESS.iter().find(|(known, _)| *known == asked.word)?;
-    Some(match asked.parts.first() {
+/// Handles the no-op endpoints. Returns `None` for any other endpoint.
+pub fn answer(request: &Asked) -> Option<Told> {
+    let (_, hint) = NEEDLESS.iter().find(|(known, _)| *known == request.word)?;
+    Some(match request.parts.first() {
         Some(part) => {
-            Err(Failed::invalid(format!("{} takes no argument, but `{part}` was given", asked.word)))
+            Err(Failed::invalid(format!("{} takes no argument, but `{part}` was given", request.word)))
         }
-        None => Answer::done(format!("needless: {why}"), *why),
+        None => Answer::done(format!("nothing to do: {hint}"), *hint),
     })
 }
 
 /// Returns whether an endpoint of orchestrator is always refused here.
-pub fn is_unsupported(word: &str) -> bool {
-    unsupported(word).is_some()
+pub fn is_unsupported(endpoint: &str) -> bool {
+    unsupported(endpoint).is_some()
 }
 
-/// Returns the refusal of such an endpoint, which says what to do instead.
-pub fn unsupported(word: &str) -> Option<Failed> {
-    let kinds = KINDS.iter().filter(|(begins, _)| begins.iter().any(|begin| word.starts_with(begin)));
-    let known = INSTEAD.iter().filter(|(known, _)| *known == word);
-    let why = known.map(|(_, why)| *why).chain(kinds.map(|(_, why)| *why)).next()?;
-    Some(Failed::new("UNIMPLEMENTED", format!("{word} has no meaning here: {why}")))
+/// Returns the error for an unsupported endpoint, which says what to do instead.
+pub fn unsupported(endpoint: &str) -> Option<Failed> {
+    let by_prefix =
+        KINDS.iter().filter(|(prefixes, _)| prefixes.iter().any(|prefix| endpoint.starts_with(prefix)));
+    let known = INSTEAD.iter().filter(|(known, _)| *known == endpoint);
+    let hint = known.map(|(_, hint)| *hint).chain(by_prefix.map(|(_, hint)| *hint)).next()?;
+    Some(Failed::new("UNIMPLEMENTED", format!("{endpoint} is not supported by Quorate: {hint}")))
 }
 
-/// Words with their parts, as they are written: for those who write them otherwise.
+/// The usage of common endpoints, shown when a request has the wrong arguments or a misspelled name.
 const FORMS: &[&str] = &[
     "ack-all-recoveries?comment=",
     "ack-recovery/cluster/CLUSTER?comment=",
@@ -125,16 +132,16 @@ const FORMS: &[&str] = &[
     "topology/CLUSTER",
 ];
 
-/// Why there is no answer at all.
-pub fn unknown(asked: &Asked) -> Failed {
-    let name = |form: &&&str| form.split(['/', '?']).next() == Some(&asked.word);
-    if let Some(form) = FORMS.iter().find(name) {
-        return Failed::invalid(format!("ask for /api/{form}"));
+/// Returns the error for a request that matches no endpoint, with the correct usage or similar names.
+pub fn unknown(request: &Asked) -> Failed {
+    let name = |usage: &&&str| usage.split(['/', '?']).next() == Some(&request.word);
+    if let Some(usage) = FORMS.iter().find(name) {
+        return Failed::invalid(format!("wrong arguments; usage: /api/{usage}"));
     }
-    let names = FORMS.iter().filter_map(|form| form.split(['/', '?']).next()).map(str::to_owned);
-    let meant = match near(&asked.word, names) {
-        meant if meant.is_empty() => String::new(),
-        meant => format!("; there is {}", meant.join(", ")),
+    let names = FORMS.iter().filter_map(|usage| usage.split(['/', '?']).next()).map(str::to_owned);
+    let suggestions = match near(&request.word, names) {
+        suggestions if suggestions.is_empty() => String::new(),
+        suggestions => format!("; did you mean {}?", suggestions.join(", ")),
     };
-    Failed::unknown(format!("orchestrator has no `{}`{meant}", asked.word))
+    Failed::unknown(format!("unknown orchestrator endpoint `{}`{suggestions}", request.word))
 }

@@ -15,12 +15,12 @@ use crate::proto::v1 as pb;
 /// Until every node supports locks, a maintenance is a downtime whose reason starts with this.
 const DOWNTIME_PREFIX: &str = "maintenance: ";
 
-/// Answers these endpoints; returns `None` for others.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
-    let (word, parts) = asked.route();
-    Some(match (word, &parts[..]) {
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    Some(match (endpoint, &parts[..]) {
         ("begin-maintenance", [host, port, owner, reason]) => {
-            begin(group, (host, port), (owner, reason), asked.said("duration")).await
+            begin(group, (host, port), (owner, reason), request.said("duration")).await
         }
         ("end-maintenance", [host, port]) => end_on_server(group, host, port).await,
         ("end-maintenance", [id]) => end_by_id(group, id).await,

@@ -1,4 +1,4 @@
-//! Words that change who replicates from whom, and what one server does: each is one wish.
+//! Endpoints that move replicas or run a command on one server. They are translated into `Arrange` requests.
 
 use super::{
     asked::Asked,
@@ -13,53 +13,53 @@ use crate::proto::v1::{
     arrange_request::{Below, Replicas, SemiSync, Servers, Tend, Wish, tend::Want},
 };
 
-/// Answers those; `None` for other words.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
-    let (word, parts) = asked.route();
-    let pattern = asked.said("pattern");
-    let told = match (word, &parts[..]) {
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    let pattern = request.said("pattern");
+    let result = match (endpoint, &parts[..]) {
         (
             "relocate" | "move-below" | "move-gtid" | "match" | "move-equivalent" | "repoint",
-            [host, port, below, its_port],
-        ) => relocate(group, (host, port), (below, its_port)).await,
+            [host, port, target_host, target_port],
+        ) => relocate(group, (host, port), (target_host, target_port)).await,
         (
             "relocate-replicas" | "move-replicas-gtid" | "match-replicas" | "repoint-replicas",
-            [host, port, below, its_port],
-        ) => relocate_replicas(group, (host, port), (below, its_port), pattern).await,
+            [host, port, target_host, target_port],
+        ) => relocate_replicas(group, (host, port), (target_host, target_port), pattern).await,
         ("get-candidate-replica", [host, port]) => candidate(group, host, port).await,
-        (word, [host, port, more @ ..]) if of_one(word, more).is_some() => {
-            let wish = of_one(word, more)?;
-            change(group, (host, port), &wish, pattern).await
+        (endpoint, [host, port, arguments @ ..]) if of_one(endpoint, arguments).is_some() => {
+            let action = of_one(endpoint, arguments)?;
+            change(group, (host, port), &action, pattern).await
         }
         _ => return None,
     };
-    Some(told)
+    Some(result)
 }
 
-/// What is asked for one server.
+/// An action that is requested for one server.
 enum One {
-    /// That it does something where it stands.
+    /// Run a command on the server without moving it.
     Tend(Want),
-    /// That it moves up beside its source.
+    /// Move the server up to become a sibling of its source.
     Up,
-    /// That its replicas do.
+    /// Move the server's replicas up to become its siblings.
     ReplicasUp,
-    /// That its replicas reconnect to it.
+    /// Reconnect the server's replicas to it.
     Repoint,
-    /// That its best replica stands above the others.
+    /// Move the server's other replicas below its most up-to-date replica.
     Regroup,
-    /// That those beside it replicate from it.
+    /// Move the server's siblings below it.
     Siblings,
-    /// That it changes places with its source.
+    /// Swap the server with its source.
     Swap,
-    /// That it replicates from nobody, or again.
+    /// Detach the server from its source (`true`) or reattach it (`false`).
     Apart(bool),
-    /// That commits of its cluster wait for replicas, or not.
+    /// Enable or disable semi-sync for the server's cluster.
     SemiSync(bool),
 }
 
-fn of_one(word: &str, more: &[&str]) -> Option<One> {
-    let wish = match (word, more) {
+fn of_one(endpoint: &str, arguments: &[&str]) -> Option<One> {
+    let action = match (endpoint, arguments) {
         ("start-replica", []) => One::Tend(Want::Replicate(true)),
         ("stop-replica" | "stop-replica-nice", []) => One::Tend(Want::Replicate(false)),
         ("restart-replica" | "repoint" | "rematch", []) => One::Tend(Want::Restart(true)),
@@ -91,17 +91,17 @@ fn of_one(word: &str, more: &[&str]) -> Option<One> {
         ("disable-semi-sync-master", []) => One::SemiSync(false),
         _ => return None,
     };
-    Some(wish)
+    Some(action)
 }
 
-async fn change(group: &dyn Group, who: (&str, &str), wish: &One, pattern: &str) -> Told {
-    let server = fleet::server(group, who.0, who.1).await?;
+async fn change(group: &dyn Group, host_port: (&str, &str), action: &One, pattern: &str) -> Told {
+    let server = fleet::server(group, host_port.0, host_port.1).await?;
     let address = server.address().to_owned();
-    is_new(&server, wish)?;
+    is_new(&server, action)?;
     let is_primary = address == server.cluster.primary;
     let itself = || Servers { servers: vec![address.clone()] };
-    let wish = match wish {
-        One::Tend(want) => Wish::Tend(Tend { server: address.clone(), want: Some(want.clone()) }),
+    let action = match action {
+        One::Tend(command) => Wish::Tend(Tend { server: address.clone(), want: Some(command.clone()) }),
         One::Up => Wish::Up(itself()),
         One::Apart(true) if is_primary && !server.member().source.is_empty() => {
             Wish::Tend(Tend { server: server.member().source.clone(), want: Some(Want::Pair(false)) })
@@ -123,39 +123,41 @@ async fn change(group: &dyn Group, who: (&str, &str), wish: &One, pattern: &str)
             return super::roles::take_over_from(group, &server).await;
         }
         One::Swap => Wish::Swap(address.clone()),
-        // Scripts say this to each server in turn: it must not take the primary's protection away.
+        // Scripts send this to every server in turn, so a request for a replica must not change the primary's
+        // semi-sync.
         One::SemiSync(on) if !is_primary => {
             let is_on = server.member().live.as_ref().is_some_and(|live| live.semi_sync_source == Some(true));
-            let why = format!(
+            let message = format!(
                 "{address} is not the primary; the source side of semi-sync is switched when a server is promoted"
             );
             return match *on == is_on {
-                true => Answer::done(format!("needless: {why}"), super::clusters::one(&server)),
-                false => Err(Failed::invalid(why)),
+                true => Answer::done(format!("nothing to do: {message}"), super::clusters::one(&server)),
+                false => Err(Failed::invalid(message)),
             };
         }
         One::SemiSync(on) => {
             let durability = server.cluster.durability.as_ref();
-            let acks = if *on { durability.map_or(1, |now| now.acks.max(1)) } else { 0 };
+            let acks = if *on { durability.map_or(1, |current| current.acks.max(1)) } else { 0 };
             Wish::SemiSync(SemiSync { cluster: server.cluster.cluster.clone(), acks })
         }
     };
-    let seconds = match &wish {
+    let seconds = match &action {
         Wish::Tend(Tend { want: Some(Want::DelayS(seconds)), .. }) => Some(*seconds),
         _ => None,
     };
-    let done = fulfil(group, wish).await?;
+    let operation = fulfil(group, action).await?;
     let details = match seconds {
         Some(seconds) => seconds.into(),
         None => as_now(group, &address).await?,
     };
-    Answer::done(format!("{address}: {}", done.wish), details)
+    Answer::done(format!("{address}: {}", operation.wish), details)
 }
 
-/// Scripts are told when there was nothing to do, where orchestrator refused that.
-fn is_new(server: &Server, wish: &One) -> Result<(), Failed> {
+/// Rejects the requests that orchestrator rejects when there is nothing to do, because scripts expect those
+/// errors.
+fn is_new(server: &Server, action: &One) -> Result<(), Failed> {
     let (address, member) = (server.address(), server.member());
-    let why = match wish {
+    let message = match action {
         One::Tend(Want::AdoptErrant(_)) if instance::errant(member).is_empty() => {
             format!("gtid-errant-inject-empty will not operate on {address}: it holds no errant GTID")
         }
@@ -167,7 +169,7 @@ fn is_new(server: &Server, wish: &One) -> Result<(), Failed> {
         }
         _ => return Ok(()),
     };
-    Err(Failed::invalid(why))
+    Err(Failed::invalid(message))
 }
 
 /// Returns the addresses of a server's replicas that match a regular expression.
@@ -198,8 +200,8 @@ fn below(servers: Vec<String>, target: &str) -> Wish {
     Wish::Below(Below { servers, target: target.to_owned() })
 }
 
-async fn relocate(group: &dyn Group, who: (&str, &str), target: (&str, &str)) -> Told {
-    let server = fleet::server(group, who.0, who.1).await?;
+async fn relocate(group: &dyn Group, replica: (&str, &str), target: (&str, &str)) -> Told {
+    let server = fleet::server(group, replica.0, replica.1).await?;
     let target = fleet::server(group, target.0, target.1).await?;
     let address = server.address();
     fulfil(group, below(vec![address.to_owned()], target.address())).await?;
@@ -207,7 +209,7 @@ async fn relocate(group: &dyn Group, who: (&str, &str), target: (&str, &str)) ->
     Answer::done(message, as_now(group, address).await?)
 }
 
-/// What stands in the way of a move, if anything does.
+/// Validates the move of a server below `target` without running it.
 pub async fn plan_below(group: &dyn Group, server: &str, target: &str) -> Result<(), Failed> {
     let wish = Some(below(vec![server.to_owned()], target));
     ask(group, pb::ArrangeRequest { wish, validate_only: true, ..Default::default() }).await.map(|_| ())
@@ -230,11 +232,11 @@ async fn relocate_replicas(group: &dyn Group, of: (&str, &str), target: (&str, &
 
 async fn take_siblings(group: &dyn Group, server: &Server) -> Told {
     let (address, source) = (server.address(), &server.member().source_server);
-    let beside =
+    let same_source =
         server.cluster.members.iter().filter(|member| {
             !source.is_empty() && &member.source_server == source && member.address != address
         });
-    let siblings: Vec<String> = beside.map(|member| member.address.clone()).collect();
+    let siblings: Vec<String> = same_source.map(|member| member.address.clone()).collect();
     let count = siblings.len();
     if count > 0 {
         fulfil(group, below(siblings, address)).await?;
@@ -278,11 +280,11 @@ async fn candidate(group: &dyn Group, host: &str, port: &str) -> Told {
     }
 }
 
-/// Moves several; scripts read who was moved.
-async fn many(group: &dyn Group, wish: Wish) -> Told {
-    let done = fulfil(group, wish).await?;
-    let cluster = fleet::cluster(group, &done.cluster).await?;
-    let is_moved = |member: &&pb::Member| done.jobs.iter().any(|job| job.server == member.address);
+/// Runs a move of several replicas and returns those that were moved.
+async fn many(group: &dyn Group, request: Wish) -> Told {
+    let operation = fulfil(group, request).await?;
+    let cluster = fleet::cluster(group, &operation.cluster).await?;
+    let is_moved = |member: &&pb::Member| operation.jobs.iter().any(|job| job.server == member.address);
     let moved = instance::list(&cluster, cluster.members.iter().filter(is_moved));
     Answer::done(format!("Moved {} replicas", moved.len()), moved)
 }
