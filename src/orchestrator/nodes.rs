@@ -1,4 +1,4 @@
-//! Words about the nodes themselves: health, leadership, raft.
+//! Endpoints about the Quorate nodes: health, leadership and Raft.
 
 use serde_json::{Value, json};
 
@@ -9,18 +9,18 @@ use super::{
 };
 use crate::{model::address::Address, proto::v1 as pb};
 
-/// What a node that does not lead says to a load balancer.
+/// The default status with which a follower answers a load balancer's leader check.
 const NOT_FOUND: u16 = 404;
 
-/// Answers those; `None` for other words.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
-    let (word, parts) = asked.route();
-    let told = match (word, &parts[..]) {
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    let result = match (endpoint, &parts[..]) {
         ("lb-check" | "_ping", []) => Answer::plain("OK"),
         ("leader-check", []) => leader_check(group, NOT_FOUND).await,
         ("leader-check", [code]) => match code.parse() {
             Ok(status @ 200..=599) => leader_check(group, status).await,
-            _ => Err(Failed::invalid(format!("`{code}` is no HTTP status"))),
+            _ => Err(Failed::invalid(format!("invalid HTTP status `{code}`"))),
         },
         ("routed-leader-check", []) => routed(group).await,
         ("health" | "status", []) => health(group).await,
@@ -42,22 +42,22 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
         },
         _ => return None,
     };
-    Some(told)
+    Some(result)
 }
 
-/// The group as the node that is asked sees it.
+/// Returns the group's status as the queried node sees it, without asking the leader.
 async fn here(group: &dyn Group) -> Result<pb::GroupStatus, Failed> {
     ask(group, pb::StatusRequest { stale: true }).await
 }
 
-async fn leader_check(group: &dyn Group, otherwise: u16) -> Told {
+async fn leader_check(group: &dyn Group, follower_status: u16) -> Told {
     match group.leads().await? {
         true => Answer::plain("OK"),
-        false => Ok(Answer { status: otherwise, body: json!("Not leader") }),
+        false => Ok(Answer { status: follower_status, body: json!("Not leader") }),
     }
 }
 
-/// Every node passes questions on to the leader: one that knows it is as good.
+/// Succeeds on any node that knows the leader, because every node forwards requests to the leader.
 async fn routed(group: &dyn Group) -> Told {
     match group.leads().await? || here(group).await?.leader != 0 {
         true => Answer::plain("OK"),
@@ -106,7 +106,7 @@ fn one(node: &pb::Node) -> Value {
 async fn health(group: &dyn Group) -> Told {
     let status = here(group).await?;
     let own = node(&status, status.answered_by);
-    let lives = |node: &&pb::Node| node.role() != pb::NodeRole::Unreachable;
+    let is_reachable = |node: &&pb::Node| node.role() != pb::NodeRole::Unreachable;
     let health = json!({
         "Healthy": status.leader != 0,
         "Hostname": own.map(host).unwrap_or_default(),
@@ -114,16 +114,16 @@ async fn health(group: &dyn Group) -> Told {
         "IsActiveNode": status.leader == status.answered_by,
         "ActiveNode": node(&status, status.leader).map(one).unwrap_or_default(),
         "Error": null,
-        "AvailableNodes": status.nodes.iter().filter(lives).map(one).collect::<Vec<_>>(),
+        "AvailableNodes": status.nodes.iter().filter(is_reachable).map(one).collect::<Vec<_>>(),
         "RaftLeader": leader(&status),
         "IsRaftLeader": status.leader == status.answered_by,
         "RaftLeaderURI": "",
         "RaftAdvertise": own.map_or("", |node| &node.address),
-        "RaftHealthyMembers": status.nodes.iter().filter(lives).map(host).collect::<Vec<_>>(),
+        "RaftHealthyMembers": status.nodes.iter().filter(is_reachable).map(host).collect::<Vec<_>>(),
     });
     match status.leader {
         0 => {
-            let text = "Application node is unhealthy: it knows no leader";
+            let text = "Application node is unhealthy: no leader is known";
             Err(Failed { details: health, ..Failed::new("NO_LEADER", text) })
         }
         _ => Answer::done("Application node is healthy", health),
@@ -144,17 +144,17 @@ fn raft_status(status: &pb::GroupStatus) -> Told {
     }))
 }
 
-/// The leader goes to the one node that has the hint in its number, addresses or datacenter.
+/// Transfers leadership to a voter whose id equals `hint`, or whose addresses or datacenter contain it.
 async fn yield_to(group: &dyn Group, hint: &str) -> Told {
     let status = here(group).await?;
-    let holds = |node: &&pb::Node| {
+    let matches = |node: &&pb::Node| {
         let names = [&node.address, &node.client_address, &node.datacenter];
         node.voter && (node.id.to_string() == hint || names.into_iter().any(|name| name.contains(hint)))
     };
-    // orchestrator lets anybody of that name lead: whoever does so already stays.
-    let mut named: Vec<&pb::Node> = status.nodes.iter().filter(holds).collect();
-    named.sort_by_key(|node| (node.id != status.leader, node.id));
-    let to = named.first().ok_or_else(|| Failed::unknown(format!("no voter has `{hint}` in its name")))?;
+    // As in orchestrator, any matching node may lead, so a matching leader keeps its role.
+    let mut matching: Vec<&pb::Node> = status.nodes.iter().filter(matches).collect();
+    matching.sort_by_key(|node| (node.id != status.leader, node.id));
+    let to = matching.first().ok_or_else(|| Failed::unknown(format!("no voting node matches `{hint}`")))?;
     let text = format!("Asynchronously yielded by hint {hint}");
     match to.id == status.leader {
         true => Answer::done(text, hint),

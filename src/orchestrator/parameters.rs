@@ -7,8 +7,8 @@ const CACHE_BUSTER: &str = "_";
 /// Parameters whose value is `true` or `false`.
 const SWITCHES: [&str; 3] = ["unacknowledged", "skipProcesses", "force"];
 
-fn accepted(word: &str, parts: &[&str]) -> Option<&'static str> {
-    let name = match (word, parts) {
+fn accepted(endpoint: &str, parts: &[&str]) -> Option<&'static str> {
+    let name = match (endpoint, parts) {
         (
             "relocate-replicas" | "move-replicas-gtid" | "match-replicas" | "move-up-replicas"
             | "match-up-replicas" | "repoint-replicas" | "find",
@@ -29,14 +29,16 @@ fn accepted(word: &str, parts: &[&str]) -> Option<&'static str> {
 }
 
 /// Refuses a parameter that the endpoint would not honour.
-pub fn check(asked: &Asked) -> Result<(), Failed> {
-    let (word, parts) = asked.route();
-    let accepted = accepted(word, &parts);
-    for (name, value) in asked.parameters().filter(|(name, _)| *name != CACHE_BUSTER) {
-        let why = match accepted {
-            None => format!("{word} takes no parameters here, but `{name}` was given"),
-            Some(only) if only != name => format!("{word} takes only the parameter `{only}`, not `{name}`"),
-            _ if value != asked.said(name) => format!("the parameter `{name}` has two different values"),
+pub fn check(request: &Asked) -> Result<(), Failed> {
+    let (endpoint, parts) = request.route();
+    let accepted = accepted(endpoint, &parts);
+    for (name, value) in request.parameters().filter(|(name, _)| *name != CACHE_BUSTER) {
+        let message = match accepted {
+            None => format!("{endpoint} takes no parameters here, but `{name}` was given"),
+            Some(only) if only != name => {
+                format!("{endpoint} takes only the parameter `{only}`, not `{name}`")
+            }
+            _ if value != request.said(name) => format!("the parameter `{name}` has two different values"),
             _ if SWITCHES.contains(&name) && !matches!(value, "true" | "false" | "") => {
                 format!("the parameter `{name}` must be true or false, not `{value}`")
             }
@@ -46,7 +48,7 @@ pub fn check(asked: &Asked) -> Result<(), Failed> {
             }
             _ => continue,
         };
-        return Err(Failed::invalid(why));
+        return Err(Failed::invalid(message));
     }
     Ok(())
 }

@@ -10,10 +10,10 @@ use super::{
 };
 use crate::proto::v1 as pb;
 
-/// Answers these endpoints; returns `None` for others.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
-    let (word, parts) = asked.route();
-    Some(match (word, &parts[..]) {
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    Some(match (endpoint, &parts[..]) {
         ("automated-recovery-filters", []) => filters(group).await,
         ("submit-masters-to-kv-stores", []) => stores(group, None).await,
         ("submit-masters-to-kv-stores", [hint]) => stores(group, Some(hint)).await,
@@ -60,7 +60,7 @@ async fn filters(group: &dyn Group) -> Told {
     Answer::done("Automated recovery configuration details", filters)
 }
 
-/// The leader keeps the stores current, so this only checks that there is one.
+/// Checks only that a key-value store is configured, because the leader keeps the stores up to date.
 async fn stores(group: &dyn Group, hint: Option<&str>) -> Told {
     if let Some(hint) = hint {
         fleet::cluster(group, hint).await?;

@@ -1,4 +1,4 @@
-//! Words that change the primary of a cluster.
+//! Endpoints that change a cluster's primary: failovers and switchovers.
 
 use super::{
     asked::Asked,
@@ -13,33 +13,33 @@ use crate::proto::v1::{
     arrange_request::{Replicas, Servers, Wish},
 };
 
-/// Answers those; `None` for other words.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
-    let (word, parts) = asked.route();
-    let planned = matches!(word, "graceful-master-takeover" | "graceful-master-takeover-auto");
-    let forced = matches!(word, "force-master-failover" | "force-master-takeover");
-    let recover = matches!(word, "recover" | "recover-lite");
-    if !(planned || forced || recover || word == "make-master") {
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    let planned = matches!(endpoint, "graceful-master-takeover" | "graceful-master-takeover-auto");
+    let forced = matches!(endpoint, "force-master-failover" | "force-master-takeover");
+    let recover = matches!(endpoint, "recover" | "recover-lite");
+    if !(planned || forced || recover || endpoint == "make-master") {
         return None;
     }
     let pair = |host: &str, port: &str| format!("{host}:{port}");
-    let (cluster, to) = match (word, &parts[..]) {
+    let (cluster, to) = match (endpoint, &parts[..]) {
         ("make-master", [host, port]) => (pair(host, port), pair(host, port)),
         ("make-master", _) | ("force-master-takeover", [_] | [_, _]) => return None,
         (_, [hint]) => ((*hint).to_owned(), String::new()),
         (_, [host, port]) => (pair(host, port), String::new()),
         (_, [hint, host, port]) => ((*hint).to_owned(), pair(host, port)),
-        (_, [host, port, its_host, its_port]) => (pair(host, port), pair(its_host, its_port)),
+        (_, [host, port, target_host, target_port]) => (pair(host, port), pair(target_host, target_port)),
         _ => return None,
     };
     if recover {
-        let skip_hooks = word == "recover-lite" || asked.said("skipProcesses") == "true";
+        let skip_hooks = endpoint == "recover-lite" || request.said("skipProcesses") == "true";
         return Some(recover_server(group, &cluster, &to, skip_hooks).await);
     }
-    if word == "graceful-master-takeover" && to.is_empty() {
+    if endpoint == "graceful-master-takeover" && to.is_empty() {
         return Some(only_replica(group, &cluster).await);
     }
-    Some(match planned || word == "make-master" {
+    Some(match planned || endpoint == "make-master" {
         true => switchover(group, &cluster, &to).await,
         false => {
             failover(group, (&cluster, &to), &[Waiver::Block, Waiver::Disabled, Waiver::Verdict], false).await
@@ -47,7 +47,7 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
     })
 }
 
-/// Repairs the failure of one server on an operator's request, also where automatic recovery is off or blocked.
+/// Recovers a failed server on an operator's request, even if automatic recovery is disabled or blocked.
 async fn recover_server(group: &dyn Group, failed: &str, to: &str, skip_hooks: bool) -> Told {
     let cluster = fleet::cluster(group, failed).await?;
     let member = fleet::member(&cluster, failed).map(|at| &cluster.members[at]);
@@ -70,20 +70,21 @@ async fn recover_source(group: &dyn Group, cluster: &pb::Cluster, source: &pb::M
             "Recovery not attempted: {of} is neither the primary nor a dead intermediate source"
         )));
     }
-    let wish = match to {
+    let request = match to {
         "" => Wish::Drain(Servers { servers: vec![of.clone()] }),
         to => {
             let target = fleet::server_at(group, to).await?.address().to_owned();
             Wish::Replicas(Replicas { of: of.clone(), target, matching: String::new() })
         }
     };
-    let done = fulfil(group, wish).await?;
-    let successor = done.jobs.iter().find(|job| !job.to.is_empty());
+    let operation = fulfil(group, request).await?;
+    let successor = operation.jobs.iter().find(|job| !job.to.is_empty());
     let successor = successor.ok_or_else(|| Failed::invalid(format!("no replica of {of} was moved")))?;
     Answer::done(format!("Recovery executed on {of}"), instance::key(&successor.to))
 }
 
-/// The id of the cluster that is meant, and the address of the wished primary.
+/// Returns the cluster's id and the full address of the requested primary, which is empty if none was
+/// requested.
 async fn resolved(group: &dyn Group, cluster: &str, to: &str) -> Result<(String, String), Failed> {
     let cluster = fleet::cluster(group, cluster).await?.cluster;
     let to = match to {
@@ -93,7 +94,8 @@ async fn resolved(group: &dyn Group, cluster: &str, to: &str) -> Result<(String,
     Ok((cluster, to))
 }
 
-/// Without a destination only `-auto` chooses, unless there is no choice.
+/// Switches over to the primary's only replica. With several replicas, only the `-auto` endpoint may choose
+/// one.
 async fn only_replica(group: &dyn Group, cluster: &str) -> Told {
     let found = fleet::cluster(group, cluster).await?;
     let primary = found.members.iter().find(|member| member.server == found.primary_server);
@@ -111,28 +113,29 @@ async fn only_replica(group: &dyn Group, cluster: &str) -> Told {
     }
 }
 
-/// What orchestrator refuses, in the words that scripts look for. `quorate switchover --to` crosses regions when asked to; this never did.
+/// Rejects the takeovers that orchestrator rejects, with the wording that scripts match. Unlike `quorate
+/// switchover --to`, this endpoint crosses regions only if the policy allows it.
 async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Result<(), Failed> {
     let Some(primary) = cluster.members.iter().find(|member| member.server == cluster.primary_server) else {
         return Ok(());
     };
-    let wished = fleet::member(cluster, to).map(|at| &cluster.members[at]);
-    let why = match wished.filter(|wished| wished.source_server == primary.server) {
+    let target = fleet::member(cluster, to).map(|at| &cluster.members[at]);
+    let message = match target.filter(|target| target.source_server == primary.server) {
         None => format!("{to} must be directly replicating from the master {}", primary.address),
-        Some(wished)
+        Some(target)
             if !primary.region.is_empty()
-                && wished.region != primary.region
+                && target.region != primary.region
                 && !crosses_regions(group).await? =>
         {
             format!(
-                "{to} stands outside region {}, and policy allow_other_region (PreventCrossRegionMasterFailover) forbids that; \
-             `quorate switchover --to` does it all the same",
+                "{to} is outside region {}, and policy allow_other_region (PreventCrossRegionMasterFailover) forbids that; \
+             use `quorate switchover --to` to override it",
                 primary.region
             )
         }
         Some(_) => return Ok(()),
     };
-    Err(Failed::invalid(why))
+    Err(Failed::invalid(message))
 }
 
 async fn crosses_regions(group: &dyn Group) -> Result<bool, Failed> {
@@ -164,7 +167,7 @@ async fn failover(group: &dyn Group, (cluster, to): (&str, &str), waived: &[Waiv
     }
 }
 
-/// A replica of the primary takes its place: that is a switchover.
+/// Handles `take-master` for a direct replica of the primary, which is a switchover.
 pub async fn take_over_from(group: &dyn Group, server: &Server) -> Told {
     let (cluster, to) = (server.cluster.cluster.clone(), server.address().to_owned());
     let started = ask(group, pb::SwitchoverRequest { cluster, to: to.clone(), ..Default::default() }).await?;
@@ -172,7 +175,7 @@ pub async fn take_over_from(group: &dyn Group, server: &Server) -> Told {
     Answer::done(format!("{to} took its master"), as_now(group, &to).await?)
 }
 
-/// For sentences about who was promoted.
+/// Returns the address for an error message, or a placeholder if no candidate was chosen.
 pub fn or_nobody(address: &str) -> &str {
     if address.is_empty() { "nobody" } else { address }
 }

@@ -1,4 +1,5 @@
-//! Words that adopt and forget servers, and that set what stands beside policy.
+//! Endpoints that discover and forget servers, and that set aliases, downtimes, promotion rules and the
+//! global recovery switch.
 
 use serde_json::{Value, json};
 
@@ -14,20 +15,20 @@ use super::{
 };
 use crate::proto::v1::{self as pb, acknowledge_request::Scope};
 
-/// How long a downtime lasts that names no end, and a maintenance; orchestrator's default.
+/// orchestrator's default duration of a downtime or maintenance.
 const PAUSE: &str = "10m";
-/// How long a promotion rule holds: orchestrator's scripts set theirs again and again.
+/// How long a promotion rule lasts. Scripts written for orchestrator renew their rules periodically.
 const RULE_MS: u64 = 3_600_000;
 
-/// Answers those; `None` for other words.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
-    let (word, parts) = asked.route();
-    let told = match (word, &parts[..]) {
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    let result = match (endpoint, &parts[..]) {
         ("discover" | "async-discover", [host, port]) => discover(group, host, port).await,
         ("refresh", [host, port]) => refresh(group, host, port).await,
         ("forget", [host, port]) => forget(group, host, port).await,
         ("forget-cluster", [hint]) => forget_cluster(group, hint).await,
-        ("set-cluster-alias", [cluster]) => set_alias(group, cluster, asked.said("alias")).await,
+        ("set-cluster-alias", [cluster]) => set_alias(group, cluster, request.said("alias")).await,
         ("begin-downtime", [host, port, owner, reason]) => {
             pause(group, (host, port), (owner, reason), PAUSE).await
         }
@@ -41,32 +42,33 @@ pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
             match fleet::cluster(group, hint).await {
                 Ok(cluster) => {
                     let name = fleet::name(&cluster);
-                    acknowledge(group, Scope::Cluster(cluster.cluster), asked, json!(name)).await
+                    acknowledge(group, Scope::Cluster(cluster.cluster), request, json!(name)).await
                 }
                 Err(unknown) => Err(unknown),
             }
         }
-        ("ack-recovery", ["instance", host, port]) => acknowledge_server(group, (host, port), asked).await,
+        ("ack-recovery", ["instance", host, port]) => acknowledge_server(group, (host, port), request).await,
         ("ack-recovery", [id] | ["uid", id]) => match id.parse() {
-            Ok(number) => acknowledge(group, Scope::Recovery(number), asked, json!(id)).await,
-            Err(_) => Err(Failed::invalid(format!("`{id}` is no number of a recovery"))),
+            Ok(number) => acknowledge(group, Scope::Recovery(number), request, json!(id)).await,
+            Err(_) => Err(Failed::invalid(format!("invalid recovery id `{id}`"))),
         },
         ("ack-all-recoveries", []) => {
-            acknowledge(group, Scope::All(true), asked, json!(asked.said("comment"))).await
+            acknowledge(group, Scope::All(true), request, json!(request.said("comment"))).await
         }
         ("disable-global-recoveries", []) => switch(group, false).await,
         ("enable-global-recoveries", []) => switch(group, true).await,
         ("check-global-recoveries", []) => check_switch(group).await,
         _ => return None,
     };
-    Some(told)
+    Some(result)
 }
 
 async fn discover(group: &dyn Group, host: &str, port: &str) -> Told {
-    let port: u16 = port.parse().map_err(|_| Failed::invalid(format!("`{port}` is no port")))?;
+    let port: u16 = port.parse().map_err(|_| Failed::invalid(format!("invalid port `{port}`")))?;
     let address = crate::model::address::Address::new(host, port).to_string();
     let found = ask(group, pb::DiscoverRequest { address: address.clone(), ..Default::default() }).await?;
-    // Replicas and the primary may say that they listen elsewhere.
+    // The server may be registered under another address that it reports. In that case, return the cluster's
+    // primary.
     let server = match fleet::server_at(group, &address).await {
         Err(_) => {
             let cluster = fleet::cluster(group, &found.cluster).await?;
@@ -99,13 +101,14 @@ async fn set_alias(group: &dyn Group, cluster: &str, alias: &str) -> Told {
     Answer::done(text, Value::Null)
 }
 
-async fn pause(group: &dyn Group, who: (&str, &str), (by, why): (&str, &str), duration: &str) -> Told {
+async fn pause(group: &dyn Group, host_port: (&str, &str), (by, why): (&str, &str), duration: &str) -> Told {
     let for_ms = duration_ms(duration)?;
-    let server = fleet::server(group, who.0, who.1).await?;
+    let server = fleet::server(group, host_port.0, host_port.1).await?;
     let address = server.address();
     let (by, why) = (by.to_owned(), why.to_owned());
-    let wish = pb::SetDowntimeRequest { server: address.to_owned(), for_ms, why, by, ..Default::default() };
-    ask(group, wish).await?;
+    let request =
+        pb::SetDowntimeRequest { server: address.to_owned(), for_ms, why, by, ..Default::default() };
+    ask(group, request).await?;
     Answer::done(format!("Downtime begun: {address}"), key(address))
 }
 
@@ -131,12 +134,12 @@ async fn refresh(group: &dyn Group, host: &str, port: &str) -> Told {
     wait::seen(group, &server.cluster.cluster, &[address]).await?;
     match instance::is_fresh(fleet::server_at(group, address).await?.member()) {
         true => Answer::done(format!("Instance refreshed: {address}"), key(address)),
-        false => Err(Failed::new("SERVER_UNREACHABLE", format!("{address} does not answer"))),
+        false => Err(Failed::new("SERVER_UNREACHABLE", format!("{address} is unreachable"))),
     }
 }
 
-async fn register(group: &dyn Group, who: (&str, &str), rule: &str) -> Told {
-    let server = fleet::server(group, who.0, who.1).await?;
+async fn register(group: &dyn Group, host_port: (&str, &str), rule: &str) -> Told {
+    let server = fleet::server(group, host_port.0, host_port.1).await?;
     let address = server.address();
     let (server, rule) = (address.to_owned(), rule.to_owned());
     ask(group, pb::SetPromotionRuleRequest { server, rule, for_ms: RULE_MS, ..Default::default() }).await?;
@@ -145,34 +148,34 @@ async fn register(group: &dyn Group, who: (&str, &str), rule: &str) -> Told {
 
 async fn rules(group: &dyn Group) -> Told {
     let settings = ask(group, pb::GetSettingsRequest::default()).await?;
-    let each = settings.rules.iter().map(|rule| {
-        let Value::Object(mut told) = key(&rule.address) else { return Value::Null };
-        let ends = rule.left_ms.map_or(String::new(), |left_ms| timestamp(now_ms() + left_ms));
-        told.insert("PromotionRule".into(), json!(rule.rule));
-        told.insert("LastSuggestedString".into(), json!(""));
-        told.insert("PromotionRuleExpiry".into(), json!(ends));
-        Value::Object(told)
+    let entries = settings.rules.iter().map(|rule| {
+        let Value::Object(mut entry) = key(&rule.address) else { return Value::Null };
+        let expiry = rule.left_ms.map_or(String::new(), |left_ms| timestamp(now_ms() + left_ms));
+        entry.insert("PromotionRule".into(), json!(rule.rule));
+        entry.insert("LastSuggestedString".into(), json!(""));
+        entry.insert("PromotionRuleExpiry".into(), json!(expiry));
+        Value::Object(entry)
     });
-    Answer::plain(each.collect::<Vec<_>>())
+    Answer::plain(entries.collect::<Vec<_>>())
 }
 
-async fn acknowledge(group: &dyn Group, scope: Scope, asked: &Asked, details: Value) -> Told {
-    let comment = asked.said("comment").to_owned();
+async fn acknowledge(group: &dyn Group, scope: Scope, api_request: &Asked, details: Value) -> Told {
+    let comment = api_request.said("comment").to_owned();
     let request = pb::AcknowledgeRequest { scope: Some(scope), comment, ..Default::default() };
     let done = ask(group, request).await?;
     Answer::done(format!("Acknowledged {} recoveries", done.acknowledged.len()), details)
 }
 
 /// Acknowledges the recoveries in which this server was the failed primary, and no others of its cluster.
-async fn acknowledge_server(group: &dyn Group, (host, port): (&str, &str), asked: &Asked) -> Told {
+async fn acknowledge_server(group: &dyn Group, (host, port): (&str, &str), api_request: &Asked) -> Told {
     let server = fleet::server(group, host, port).await?;
     let cluster = server.cluster.cluster.clone();
     let request = pb::ListRecoveriesRequest { cluster, limit: RECOVERIES_MAX, ..Default::default() };
-    let mut open = ask(group, request).await?.recoveries;
-    open.retain(|record| record.old_primary == server.address() && record.acknowledged.is_none());
+    let mut unacknowledged = ask(group, request).await?.recoveries;
+    unacknowledged.retain(|record| record.old_primary == server.address() && record.acknowledged.is_none());
     let mut count = 0;
-    for record in open {
-        let (scope, comment) = (Some(Scope::Recovery(record.id)), asked.said("comment").to_owned());
+    for record in unacknowledged {
+        let (scope, comment) = (Some(Scope::Recovery(record.id)), api_request.said("comment").to_owned());
         count += ask(group, pb::AcknowledgeRequest { scope, comment, ..Default::default() })
             .await?
             .acknowledged
@@ -182,26 +185,27 @@ async fn acknowledge_server(group: &dyn Group, (host, port): (&str, &str), asked
 }
 
 async fn switch(group: &dyn Group, enabled: bool) -> Told {
-    let word = if enabled { "enabled" } else { "disabled" };
-    let why = format!("{}-global-recoveries", word.trim_end_matches('d'));
+    let state = if enabled { "enabled" } else { "disabled" };
+    let why = format!("{}-global-recoveries", state.trim_end_matches('d'));
     ask(group, pb::SetRecoveriesRequest { enabled, why, ..Default::default() }).await?;
-    Answer::done(format!("Globally {word} recoveries"), word)
+    Answer::done(format!("Globally {state} recoveries"), state)
 }
 
 async fn check_switch(group: &dyn Group) -> Told {
     let settings = ask(group, pb::GetSettingsRequest::default()).await?;
     let enabled = settings.recoveries.is_none_or(|switch| switch.enabled);
-    let word = if enabled { "enabled" } else { "disabled" };
-    Answer::done(format!("Global recoveries {word}"), word)
+    let state = if enabled { "enabled" } else { "disabled" };
+    Answer::done(format!("Global recoveries {state}"), state)
 }
 
 /// Returns the duration of a downtime or maintenance; an empty text means the default.
 pub fn duration_ms(text: &str) -> Result<u64, Failed> {
-    milliseconds(if text.is_empty() { PAUSE } else { text })
-        .ok_or_else(|| Failed::invalid(format!("`{text}`: write 59s, 59m, 23h, 6d or 4w")))
+    milliseconds(if text.is_empty() { PAUSE } else { text }).ok_or_else(|| {
+        Failed::invalid(format!("invalid duration `{text}`; use a form such as 59s, 59m, 23h, 6d or 4w"))
+    })
 }
 
-/// `59s`, `59m`, `23h`, `6d`, `4w`; 0 is no time.
+/// Parses a duration such as `59s`, `59m`, `23h`, `6d` or `4w`. Zero is invalid.
 fn milliseconds(text: &str) -> Option<u64> {
     u64::try_from(crate::model::duration::parse(text).ok()?.as_millis()).ok()
 }
@@ -211,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_written_as_ever() {
+    fn parses_orchestrator_durations() {
         for (text, ms) in [
             ("59s", Some(59_000)),
             ("2h", Some(7_200_000)),

@@ -1,4 +1,4 @@
-//! Tags and pools. A pool is a tag, too: `pool:NAME`.
+//! Endpoints for tags and pools. Pool membership is stored as the tag `pool:NAME`.
 
 use serde_json::{Map, Value, json};
 
@@ -11,46 +11,46 @@ use super::{
 };
 use crate::{model::filters::ALIAS_TAG, proto::v1 as pb};
 
-/// What the tag of a pool begins with.
+/// The prefix of a pool's tag.
 const POOL: &str = "pool:";
 
-/// Answers those; `None` for other words.
-pub async fn answer(group: &dyn Group, asked: &Asked) -> Option<Told> {
-    let (word, parts) = asked.route();
-    let said = asked.said("tag");
-    let told = match (word, &parts[..]) {
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    let query_tag = request.said("tag");
+    let result = match (endpoint, &parts[..]) {
         ("tags", [host, port]) => fleet::server(group, host, port).await.and_then(|server| {
             let tags = of(server.member()).into_iter().map(|(name, value)| format!("{name}={value}"));
             Answer::plain(tags.collect::<Vec<_>>())
         }),
-        ("tag-value", [host, port]) => value(group, (host, port), &Tag::read(said)).await,
+        ("tag-value", [host, port]) => value(group, (host, port), &Tag::read(query_tag)).await,
         ("tag-value", [host, port, name]) => value(group, (host, port), &Tag::read(name)).await,
-        ("tag", [host, port]) => tag(group, (host, port), &Tag::read(said)).await,
+        ("tag", [host, port]) => tag(group, (host, port), &Tag::read(query_tag)).await,
         ("tag", [host, port, name]) => tag(group, (host, port), &Tag::read(name)).await,
         ("tag", [host, port, name, value]) => {
             tag(group, (host, port), &Tag::read(&format!("{name}={value}"))).await
         }
-        ("untag", [host, port]) => untag(group, Some((host, port)), &Tag::read(said)).await,
+        ("untag", [host, port]) => untag(group, Some((host, port)), &Tag::read(query_tag)).await,
         ("untag", [host, port, name]) => untag(group, Some((host, port)), &Tag::read(name)).await,
-        ("untag-all", []) => untag(group, None, &Tag::read(said)).await,
+        ("untag-all", []) => untag(group, None, &Tag::read(query_tag)).await,
         ("untag-all", [name, value]) => untag(group, None, &Tag::read(&format!("{name}={value}"))).await,
-        ("tagged", []) => tagged(group, said).await,
-        ("submit-pool-instances", [pool]) => submit(group, pool, asked.said("instances")).await,
+        ("tagged", []) => tagged(group, query_tag).await,
+        ("submit-pool-instances", [pool]) => submit(group, pool, request.said("instances")).await,
         ("cluster-pool-instances", []) => all_pools(group).await,
         ("cluster-pool-instances", [hint]) => pools(group, hint, "").await,
         ("cluster-pool-instances", [hint, pool]) => pools(group, hint, pool).await,
         ("heuristic-cluster-pool-instances" | "heuristic-cluster-pool-lag", [hint]) => {
-            pooled(group, word, hint, "").await
+            pooled(group, endpoint, hint, "").await
         }
         ("heuristic-cluster-pool-instances" | "heuristic-cluster-pool-lag", [hint, pool]) => {
-            pooled(group, word, hint, pool).await
+            pooled(group, endpoint, hint, pool).await
         }
         _ => return None,
     };
-    Some(told)
+    Some(result)
 }
 
-/// Tags of a server but for its pools and its alias, in order.
+/// Returns a server's tags in sorted order, without those that store its pools and its alias.
 pub fn of(member: &pb::Member) -> Vec<(&str, &str)> {
     let tags = member.tags.iter().filter(|(name, _)| !name.starts_with(POOL) && *name != ALIAS_TAG);
     let mut tags: Vec<(&str, &str)> = tags.map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -58,7 +58,7 @@ pub fn of(member: &pb::Member) -> Vec<(&str, &str)> {
     tags
 }
 
-/// `name`, `name=value`, and either with `~` before it for those that have it not.
+/// A tag or tag filter: `name` or `name=value`. A leading `~` or `!` negates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Tag {
     name: String,
@@ -89,7 +89,7 @@ impl Tag {
 
     fn check_named(&self) -> Result<(), Failed> {
         match self.name.is_empty() {
-            true => Err(Failed::invalid("name a tag: NAME or NAME=VALUE")),
+            true => Err(Failed::invalid("the tag is missing; pass NAME or NAME=VALUE")),
             false => Ok(()),
         }
     }
@@ -103,9 +103,9 @@ impl Tag {
     }
 }
 
-async fn value(group: &dyn Group, who: (&str, &str), tag: &Tag) -> Told {
+async fn value(group: &dyn Group, host_port: (&str, &str), tag: &Tag) -> Told {
     tag.check_plain()?;
-    let server = fleet::server(group, who.0, who.1).await?;
+    let server = fleet::server(group, host_port.0, host_port.1).await?;
     match server.member().tags.get(&tag.name).filter(|_| tag.fits(server.member())) {
         Some(value) => Answer::plain(value.as_str()),
         None => Err(Failed::unknown(format!("tag {} not found for {}", tag.name, server.address()))),
@@ -122,25 +122,29 @@ async fn set(group: &dyn Group, targets: Vec<String>, tag: &str, value: Option<&
     ask(group, request).await.map(|_| ())
 }
 
-async fn tag(group: &dyn Group, who: (&str, &str), tag: &Tag) -> Told {
+async fn tag(group: &dyn Group, host_port: (&str, &str), tag: &Tag) -> Told {
     tag.check_plain()?;
-    let server = fleet::server(group, who.0, who.1).await?;
+    let server = fleet::server(group, host_port.0, host_port.1).await?;
     let address = server.address();
     set(group, vec![address.to_owned()], &tag.name, Some(tag.value.as_deref().unwrap_or_default())).await?;
     Answer::done(format!("{address} tagged with {}", tag.name), key(address))
 }
 
-/// Takes a tag away, of one server or of all that have it, with that value where one is given.
-async fn untag(group: &dyn Group, who: Option<(&str, &str)>, tag: &Tag) -> Told {
+/// Removes a tag from one server or from all servers. If a value is given, only tags with that value are
+/// removed.
+async fn untag(group: &dyn Group, host_port: Option<(&str, &str)>, tag: &Tag) -> Told {
     tag.check_plain()?;
-    let clusters = match who {
+    let clusters = match host_port {
         Some((host, port)) => vec![fleet::server(group, host, port).await?],
         None => Vec::new(),
     };
-    let one: Vec<String> =
+    let single: Vec<String> =
         clusters.iter().filter(|s| tag.fits(s.member())).map(|s| s.address().to_owned()).collect();
-    let servers =
-        if who.is_some() { one } else { having(&fleet::all(group).await?, std::slice::from_ref(tag)) };
+    let servers = if host_port.is_some() {
+        single
+    } else {
+        having(&fleet::all(group).await?, std::slice::from_ref(tag))
+    };
     set(group, servers.clone(), &tag.name, None).await?;
     let keys: Vec<Value> = servers.iter().map(|address| key(address)).collect();
     Answer::done(format!("{} removed from {} instances", tag.name, keys.len()), keys)
@@ -161,17 +165,17 @@ async fn tagged(group: &dyn Group, tags: &str) -> Told {
     Answer::plain(found.iter().map(|address| key(address)).collect::<Vec<_>>())
 }
 
-/// The pool has these servers from now on, and no others.
+/// Replaces the members of a pool.
 async fn submit(group: &dyn Group, pool: &str, servers: &str) -> Told {
     let tag = format!("{POOL}{pool}");
     let mut wanted = Vec::new();
     for name in servers.split(',').map(str::trim).filter(|name| !name.is_empty()) {
         wanted.push(fleet::server_at(group, name).await?.address().to_owned());
     }
-    let mut gone = having(&fleet::all(group).await?, &[Tag::read(&tag)]);
-    gone.retain(|address| !wanted.contains(address));
+    let mut removed = having(&fleet::all(group).await?, &[Tag::read(&tag)]);
+    removed.retain(|address| !wanted.contains(address));
     set(group, wanted, &tag, Some("")).await?;
-    set(group, gone, &tag, None).await?;
+    set(group, removed, &tag, None).await?;
     Answer::done(format!("Applied {pool} pool instances"), pool)
 }
 
@@ -205,13 +209,13 @@ async fn all_pools(group: &dyn Group) -> Told {
     Answer::plain(rows)
 }
 
-/// Servers in a pool that answer, or the longest lag among them.
-async fn pooled(group: &dyn Group, word: &str, hint: &str, only: &str) -> Told {
+/// Returns the reachable servers of a pool, or their maximum lag.
+async fn pooled(group: &dyn Group, endpoint: &str, hint: &str, only: &str) -> Told {
     let cluster = fleet::cluster(group, hint).await?;
     let name = fleet::name(&cluster);
-    let fit = |member: &&pb::Member| is_fresh(member) && pools_of(member, only).next().is_some();
-    let members: Vec<&pb::Member> = cluster.members.iter().filter(fit).collect();
-    match word {
+    let is_eligible = |member: &&pb::Member| is_fresh(member) && pools_of(member, only).next().is_some();
+    let members: Vec<&pb::Member> = cluster.members.iter().filter(is_eligible).collect();
+    match endpoint {
         "heuristic-cluster-pool-lag" => {
             let lags = members.iter().filter_map(|member| member.live.as_ref()?.lag_s);
             Answer::done(format!("Heuristic pool lag for cluster {name}"), lags.max().unwrap_or_default())
@@ -228,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tags_are_asked_for_by_name_by_value_and_by_their_absence() {
+    fn tag_filters_match_by_name_value_and_negation() {
         let tags = [("role", "backup"), ("old", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         let member = pb::Member { tags: tags.into(), ..Default::default() };
         for (text, fits) in [

@@ -1,4 +1,4 @@
-//! A cluster as text, to the letter as orchestrator prints it: scripts cut lines of it apart.
+//! Prints a topology tree exactly as orchestrator does, because scripts parse its lines.
 
 use super::{
     fleet,
@@ -9,26 +9,26 @@ use crate::proto::v1 as pb;
 /// How the tree is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// What is known of a server stands in brackets.
+    /// Each server's status is in brackets.
     Plain,
-    /// It stands in columns.
+    /// Each server's status is in columns.
     Tabulated,
-    /// Its tags follow.
+    /// Each server's status is in brackets, followed by its tags.
     Tags,
 }
 
-/// The whole tree.
-pub fn text(cluster: &pb::Cluster, form: Form) -> String {
+/// Returns the whole tree.
+pub fn text(cluster: &pb::Cluster, tree_format: Form) -> String {
     let mut lines = Vec::new();
-    let ring = fleet::in_ring(cluster);
+    let co_primaries = fleet::in_ring(cluster);
     for member in in_order(cluster.members.iter()) {
-        let is_in_ring = ring.contains(&member.server.as_str());
+        let is_co_primary = co_primaries.contains(&member.server.as_str());
         let is_root = !cluster.members.iter().any(|source| source.server == member.source_server);
-        if is_root || is_in_ring {
-            branch(cluster, member, usize::from(is_in_ring), (form, &ring), &mut lines);
+        if is_root || is_co_primary {
+            branch(cluster, member, usize::from(is_co_primary), (tree_format, &co_primaries), &mut lines);
         }
     }
-    match form {
+    match tree_format {
         Form::Tabulated => columns(&lines),
         Form::Plain | Form::Tags => aligned(&lines),
     }
@@ -45,32 +45,32 @@ fn branch(
     cluster: &pb::Cluster,
     member: &pb::Member,
     depth: usize,
-    (form, ring): (Form, &[&str]),
+    (tree_format, co_primaries): (Form, &[&str]),
     lines: &mut Vec<String>,
 ) {
     let replicates = Threads::of(member).run() && is_fresh(member);
-    let sign = match (depth, replicates) {
+    let prefix = match (depth, replicates) {
         (0, _) => String::new(),
         (_, true) => "  ".repeat(depth - 1) + "+ ",
         (_, false) => "  ".repeat(depth - 1) + "- ",
     };
-    let told = match form {
+    let status_text = match tree_format {
         Form::Tabulated => format!("|{}", facts(cluster, member).join("|")),
         Form::Plain | Form::Tags => format!(" {}", status(cluster, member)),
     };
-    let tags = match form {
+    let tags = match tree_format {
         Form::Tags => format!(" [{}]", tags(member)),
         Form::Plain | Form::Tabulated => String::new(),
     };
-    lines.push(format!("{sign}{}{told}{tags}", member.address));
+    lines.push(format!("{prefix}{}{status_text}{tags}", member.address));
     for replica in in_order(fleet::replicas(cluster, member)) {
-        if !ring.contains(&replica.server.as_str()) {
-            branch(cluster, replica, depth + 1, (form, ring), lines);
+        if !co_primaries.contains(&replica.server.as_str()) {
+            branch(cluster, replica, depth + 1, (tree_format, co_primaries), lines);
         }
     }
 }
 
-/// Returns the facts of one server in brackets.
+/// Returns a server's status fields in brackets.
 pub fn status(cluster: &pb::Cluster, member: &pb::Member) -> String {
     let facts: Vec<String> = facts(cluster, member).into_iter().filter(|fact| !fact.is_empty()).collect();
     format!("[{}]", facts.join(","))
@@ -84,7 +84,7 @@ fn tags(member: &pb::Member) -> String {
     super::tags::of(member).into_iter().map(one).collect::<Vec<_>>().join(",")
 }
 
-/// Lag, status, version, whether it takes writes, format of its binlog, and what else is worth a word.
+/// Returns a server's status fields: lag, status, version, `ro` or `rw`, binlog format and flags.
 fn facts(cluster: &pb::Cluster, member: &pb::Member) -> Vec<String> {
     let none = pb::Live::default();
     let live = member.live.as_ref().unwrap_or(&none);
@@ -96,7 +96,7 @@ fn facts(cluster: &pb::Cluster, member: &pb::Member) -> Vec<String> {
         _ if is_replica && !Threads::of(member).run() => "null".to_owned(),
         lag => format!("{}s", lag.unwrap_or_default()),
     };
-    // MariaDB's GTIDs cannot be switched off: only whether a replica goes by them is told.
+    // GTIDs are always on in MariaDB, so the flag only shows whether a replica uses them.
     let can_gtid = live.gtid_on && !member.version.contains("MariaDB");
     let gtid = match (live.by_gtid || can_gtid, super::errant::of(cluster, member).as_str()) {
         (false, _) => "",
@@ -117,7 +117,7 @@ fn facts(cluster: &pb::Cluster, member: &pb::Member) -> Vec<String> {
     vec![lag, status, member.version.clone(), writes.into(), binlog.into(), extras.join(",")]
 }
 
-/// What stands in brackets begins in one column.
+/// Pads the lines so that their opening brackets are aligned.
 fn aligned(lines: &[String]) -> Vec<String> {
     let begins = |line: &String| line.find('[').unwrap_or(line.len());
     let widest = lines.iter().map(begins).max().unwrap_or_default();
@@ -128,7 +128,7 @@ fn aligned(lines: &[String]) -> Vec<String> {
     each.collect()
 }
 
-/// Columns of one width; the second stands at its right edge.
+/// Pads the cells of each column to the same width. The second column is right-aligned.
 fn columns(lines: &[String]) -> Vec<String> {
     let rows: Vec<Vec<&str>> = lines.iter().map(|line| line.split('|').collect()).collect();
     let count = rows.iter().map(Vec::len).max().unwrap_or_default();
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_is_printed_to_the_letter() {
+    fn trees_match_orchestrators_output_exactly() {
         let lines = [
             "db1:3306     [0s,ok,8.4.2,rw,ROW,>>,GTID]",
             "- db10:3306  [unknown,invalid,8.4.2,ro,ROW,>>,GTID]",
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_in_a_ring_begin_a_tree_each() {
+    fn each_server_in_a_replication_loop_starts_a_tree() {
         let ring = ["db1", "db2"]
             .map(|host| member(host, if host == "db1" { "db2" } else { "db1" }, pb::Role::Intermediate));
         let below = member("db3", "db1", pb::Role::Replica);

@@ -1,5 +1,5 @@
-//! orchestrator answers when it is done, and whoever asks next sees it: so here an operation is waited for, and then until the nodes
-//! have looked at its servers again.
+//! Waits for operations to finish. orchestrator responds only when a change is complete and visible to the
+//! next request, so these functions also wait until the affected servers have been probed again.
 
 use std::time::{Duration, Instant};
 
@@ -13,65 +13,68 @@ use super::{
 };
 use crate::proto::v1::{self as pb, arrange_request::Wish};
 
-/// One wait at a node.
+/// The timeout of one long poll.
 const WAIT_MS: u32 = 20_000;
-/// How long a server may take to be looked at again; one that does not answer is told as it is.
+/// How long to wait for a new probe. After that, the server's last known state is returned.
 const SEEN_WITHIN: Duration = Duration::from_secs(3);
 /// The interval at which a replica's position is checked.
 const POSITION_INTERVAL: Duration = Duration::from_millis(250);
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// Has a wish fulfilled.
+/// Runs a topology operation and waits for its result.
 pub async fn fulfil(group: &dyn Group, wish: Wish) -> Result<pb::Operation, Failed> {
     let request = pb::ArrangeRequest { wish: Some(wish), ..Default::default() };
-    let mut now = ask(group, request).await?;
-    while matches!(now.state.as_str(), "running" | "undoing") {
-        let (operation, steps) = (now.id, now.steps.len() as u32);
-        now = ask(group, pb::WaitOperationRequest { operation, steps, timeout_ms: WAIT_MS }).await?;
+    let mut current = ask(group, request).await?;
+    while matches!(current.state.as_str(), "running" | "undoing") {
+        let (operation, steps) = (current.id, current.steps.len() as u32);
+        current = ask(group, pb::WaitOperationRequest { operation, steps, timeout_ms: WAIT_MS }).await?;
     }
-    if now.state != "done" {
+    if current.state != "done" {
         return Err(Failed::new(
             "NOT_SUCCEEDED",
-            format!("operation {} is {}: {}", now.id, now.state, now.why),
+            format!("operation {} is {}: {}", current.id, current.state, current.why),
         ));
     }
-    let touched: Vec<&str> = now.jobs.iter().map(|job| job.server.as_str()).collect();
+    let touched: Vec<&str> = current.jobs.iter().map(|job| job.server.as_str()).collect();
     if !touched.is_empty() {
-        seen(group, &now.cluster, &touched).await?;
+        seen(group, &current.cluster, &touched).await?;
     }
-    Ok(now)
+    Ok(current)
 }
 
-/// Waits for the end of a change of roles.
+/// Waits for a failover or switchover to finish.
 pub async fn changed(
     group: &dyn Group,
     started: pb::OperationResponse,
 ) -> Result<pb::RecoveryRecord, Failed> {
-    let mut now = started.recovery.ok_or_else(|| Failed::new("INTERNAL", "the node told of no record"))?;
-    while now.state() == pb::RecoveryState::Running {
-        now = ask(group, pb::WaitRecoveryRequest { recovery: now.id, timeout_ms: WAIT_MS }).await?;
+    let mut record = started
+        .recovery
+        .ok_or_else(|| Failed::new("INTERNAL", "the node's response has no recovery record"))?;
+    while record.state() == pb::RecoveryState::Running {
+        record = ask(group, pb::WaitRecoveryRequest { recovery: record.id, timeout_ms: WAIT_MS }).await?;
     }
-    if now.state() != pb::RecoveryState::Succeeded {
-        let details = super::history::recovery(&now);
-        let text = format!("{} was not promoted: {}", super::roles::or_nobody(&now.new_primary), now.reason);
+    if record.state() != pb::RecoveryState::Succeeded {
+        let details = super::history::recovery(&record);
+        let text =
+            format!("{} was not promoted: {}", super::roles::or_nobody(&record.new_primary), record.reason);
         return Err(Failed { details, ..Failed::new("NOT_SUCCEEDED", text) });
     }
-    seen(group, &now.cluster, &[&now.new_primary]).await?;
-    Ok(now)
+    seen(group, &record.cluster, &[&record.new_primary]).await?;
+    Ok(record)
 }
 
-/// Until these servers were looked at after this moment.
+/// Waits until these servers have been probed again, or until the timeout.
 pub async fn seen(group: &dyn Group, cluster: &str, servers: &[&str]) -> Result<(), Failed> {
     let since = Instant::now();
     loop {
         let cluster = fleet::cluster(group, cluster).await?;
-        let passed = since.elapsed();
-        let late = |member: &pb::Member| {
+        let elapsed = since.elapsed();
+        let is_stale = |member: &pb::Member| {
             let age_ms = member.live.as_ref().map_or(u64::MAX, |live| live.age_ms);
             servers.contains(&member.address.as_str())
-                && (!is_fresh(member) || u128::from(age_ms) >= passed.as_millis())
+                && (!is_fresh(member) || u128::from(age_ms) >= elapsed.as_millis())
         };
-        if passed > SEEN_WITHIN || !cluster.members.iter().any(late) {
+        if elapsed > SEEN_WITHIN || !cluster.members.iter().any(is_stale) {
             return Ok(());
         }
         sleep(AGAIN).await;
@@ -84,7 +87,8 @@ pub async fn until_applied(group: &dyn Group, address: &str, wanted: &str) -> Re
         let (binlog, position) = text.rsplit_once(':')?;
         Some((binlog.rsplit_once('.')?.1.parse().ok()?, position.parse().ok()?))
     };
-    let goal = order(wanted).ok_or_else(|| Failed::invalid(format!("`{wanted}`: write BINLOG:POSITION")))?;
+    let goal = order(wanted)
+        .ok_or_else(|| Failed::invalid(format!("invalid position `{wanted}`; expected BINLOG:POSITION")))?;
     loop {
         let server = fleet::server_at(group, address).await?;
         let member = server.member();
@@ -106,7 +110,7 @@ pub async fn until_applied(group: &dyn Group, address: &str, wanted: &str) -> Re
     }
 }
 
-/// The details of an answer about a server, as it is now.
+/// Returns a server's current instance object, for the details of a response.
 pub async fn as_now(group: &dyn Group, address: &str) -> Result<Value, Failed> {
     fleet::server_at(group, address).await.map(|server| super::clusters::one(&server))
 }
