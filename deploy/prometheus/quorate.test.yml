@@ -3,7 +3,7 @@ rule_files: [quorate.yml]
 evaluation_interval: 10s
 
 tests:
-  # One node that is cut off from a primary raises nothing; all of them do.
+  # The alert fires only if all nodes have lost the primary.
   - interval: 10s
     input_series:
       - {series: 'quorate_cluster_primary_up{cluster="orders",instance="n1"}', values: '0x30'}
@@ -18,10 +18,10 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: shop, severity: critical}
             exp_annotations:
-              summary: No node gets an answer from the primary of shop
+              summary: No Quorate node can reach the primary of shop
               runbook: quorate explain DeadPrimary
 
-  # A problem names the runbook of its code.
+  # A problem's alert names the runbook for its code.
   - interval: 10s
     input_series:
       - {series: 'quorate_cluster_problems{cluster="orders",code="NobodyToPromote",severity="critical",instance="n1"}', values: '1x30'}
@@ -37,7 +37,7 @@ tests:
       - eval_time: 1m
         alertname: QuorateWarning
 
-  # Nodes.
+  # One node has lost the leader, and one certificate is about to expire.
   - interval: 10s
     input_series:
       - {series: 'quorate_node_has_leader{instance="n1"}', values: '0x30'}
@@ -51,13 +51,13 @@ tests:
         alertname: QuorateNodeCutOff
         exp_alerts:
           - exp_labels: {instance: n1, severity: warning}
-            exp_annotations: {summary: n1 knows no leader, runbook: "docs/monitoring.md#alerts-of-nodes"}
+            exp_annotations: {summary: n1 has no contact with a Raft leader, runbook: "docs/monitoring.md#alerts-of-nodes"}
       - eval_time: 0s
         alertname: QuorateCertificateEnds
         exp_alerts:
           - exp_labels: {instance: n1, port: node, severity: warning}
             exp_annotations:
-              summary: The certificate of the node port of n1 ends in 10d 0h 0m 0s
+              summary: The certificate of the node port of n1 expires in 10d 0h 0m 0s
               runbook: docs/monitoring.md#alerts-of-nodes
 
   # The nodes go down one after the other, at two, four and six minutes.
@@ -74,7 +74,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "Half of the Quorate nodes or more are down: nothing is failed over"
+              summary: "Half of the Quorate nodes or more are down: there is no quorum, so automatic failover is unavailable"
               runbook: docs/monitoring.md#alerts-of-nodes
       - eval_time: 5m
         alertname: QuorateAllNodesDown
@@ -83,5 +83,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "No Quorate node is up: nothing is monitored or failed over"
+              summary: "No Quorate node is up: monitoring and automatic failover are unavailable"
               runbook: docs/monitoring.md#alerts-of-nodes

@@ -1,5 +1,5 @@
-# Alerts for Prometheus: `rule_files: [quorate.yml]`. Every node tells of every cluster; these ask what the nodes agree on.
-# Each names its runbook. Tested by quorate.test.yml: `promtool test rules quorate.test.yml`.
+# Alerts for Prometheus: `rule_files: [quorate.yml]`. Every node reports on every cluster, so the rules aggregate over nodes.
+# Each alert names its runbook. Tested by quorate.test.yml: `promtool test rules quorate.test.yml`.
 
 groups:
   - name: quorate-clusters
@@ -9,7 +9,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No node gets an answer from the primary of {{ $labels.cluster }}"
+          summary: "No Quorate node can reach the primary of {{ $labels.cluster }}"
           runbook: quorate explain DeadPrimary
       - alert: QuorateProblem
         expr: max by (cluster, code) (quorate_cluster_problems{severity="critical"}) > 0
@@ -29,14 +29,14 @@ groups:
         expr: max by (cluster) (quorate_cluster_blocked) == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }} has a new primary after a failure, and no other failover begins until somebody acknowledges"
+          summary: "{{ $labels.cluster }} has failed over; further failovers are blocked until the cooldown expires or the recovery is acknowledged"
           runbook: quorate explain DeadPrimary
       - alert: QuorateRecoveriesOff
         expr: max(quorate_recoveries_enabled) == 0 or max by (cluster) (quorate_cluster_recoveries_enabled) == 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Automatic recoveries are off{{ with $labels.cluster }} for {{ . }}{{ end }}, for an hour"
+          summary: "Automatic recoveries{{ with $labels.cluster }} of {{ . }}{{ end }} have been disabled for over an hour"
           runbook: docs/monitoring.md#alerts-of-nodes
 
   - name: quorate-nodes
@@ -46,7 +46,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is unreachable"
           runbook: docs/monitoring.md#alerts-of-nodes
       # The other alerts need metrics from a node, so they are silent when this one fires.
       - alert: QuorateAllNodesDown
@@ -54,46 +54,46 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No Quorate node is up: nothing is monitored or failed over"
+          summary: "No Quorate node is up: monitoring and automatic failover are unavailable"
           runbook: docs/monitoring.md#alerts-of-nodes
       - alert: QuorateNoQuorum
         expr: 0 < avg(up{job="quorate"}) <= 0.5
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Half of the Quorate nodes or more are down: nothing is failed over"
+          summary: "Half of the Quorate nodes or more are down: there is no quorum, so automatic failover is unavailable"
           runbook: docs/monitoring.md#alerts-of-nodes
       - alert: QuorateNoLeader
         expr: max(quorate_node_has_leader) == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "The group has no leader: nothing is repaired"
+          summary: "The Quorate nodes have no Raft leader: automatic failover is unavailable"
           runbook: docs/monitoring.md#alerts-of-nodes
       - alert: QuorateNodeCutOff
         expr: quorate_node_has_leader == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} knows no leader"
+          summary: "{{ $labels.instance }} has no contact with a Raft leader"
           runbook: docs/monitoring.md#alerts-of-nodes
       - alert: QuorateNodeSlow
         expr: quorate_node_lateness_seconds > 0.1 or quorate_raft_sync_last_seconds > 0.1 or quorate_probe_lateness_seconds > 5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is slow: failures are seen late, and elections may come"
+          summary: "{{ $labels.instance }} is slow: failures may be detected late, and Raft may hold needless elections"
           runbook: docs/monitoring.md#alerts-of-nodes
       - alert: QuorateDiskFull
         expr: quorate_data_free_bytes < 1e9
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B left for its state"
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free space in its data directory"
           runbook: docs/monitoring.md#alerts-of-nodes
       - alert: QuorateCertificateEnds
         expr: quorate_certificate_end_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of the {{ $labels.port }} port of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
+          summary: "The certificate of the {{ $labels.port }} port of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           runbook: docs/monitoring.md#alerts-of-nodes
