@@ -81,7 +81,7 @@ fn alerts_and_dashboard_use_only_exported_metrics() {
     let names = queried.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for name in names.filter(|name| name.starts_with("quorate_")) {
         let name = name.trim_end_matches("_bucket");
-        assert!(exported.contains(&format!("\"{name}\"")), "nobody tells {name}");
+        assert!(exported.contains(&format!("\"{name}\"")), "no node exports the metric {name}");
     }
     let dashboard: Value = serde_json::from_str(&shipped("grafana/quorate.json")).unwrap();
     assert!(dashboard["panels"].as_array().unwrap().len() > 10);
