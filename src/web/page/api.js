@@ -1,23 +1,24 @@
-// Asks the node that served the page. Reads are GETs, changes are POSTs; both speak the messages of proto/quorate/v1.
+// Client for the JSON API of the node that served the web UI. Reads use GET and changes use POST. The
+// messages are defined in proto/quorate/v1.
 
 /** @import { Services } from 'api' */
 /** @typedef {keyof Services} Service */
 
-/** Longest wait for an answer. A node looks two seconds for a leader before it says that there is none. */
+/** Request timeout. It must exceed the two seconds that a node waits for a leader before it reports that there is none. */
 const PATIENCE_MS = 8000
 
-/** What a node refused, or could not do. */
+/** An error response from the node. */
 export class Refused extends Error {
   /** @param {{ reason?: string, text?: string, metadata?: Record<string, string> }} said @param {number} status */
   constructor(said, status) {
-    super(said.text || `the node answered ${status}`)
+    super(said.text || `the node returned HTTP status ${status}`)
     this.status = status
     this.reason = said.reason ?? `HTTP_${status}`
     this.metadata = said.metadata ?? {}
   }
 }
 
-/** No answer came: the node, or the way to it, is gone. */
+/** No response arrived: the node or the network is down. */
 export class Unreachable extends Error {}
 
 /** @param {string} path @param {RequestInit} [options] */
@@ -27,7 +28,7 @@ async function ask(path, options = {}) {
     answer = await fetch(path, { ...options, signal: AbortSignal.timeout(PATIENCE_MS), credentials: 'same-origin' })
     text = await answer.text()
   } catch {
-    throw new Unreachable('this node does not answer')
+    throw new Unreachable('This node is not responding.')
   }
   let said
   try {
@@ -40,7 +41,7 @@ async function ask(path, options = {}) {
 }
 
 /**
- * Where the group has no leader, the answer is what the asked node knows, and `stale` is true.
+ * Calls a read-only method. If the group has no leader, returns this node's local state and sets `stale`.
  * @template {Service} S
  * @template {keyof Services[S] & string} M
  * @param {S} service @param {M} method @param {Record<string, string | number | boolean>} [fields]
@@ -60,7 +61,7 @@ export async function read(service, method, fields = {}) {
   }
 }
 
-/** @param {Service} service @param {string} method @param {object} body @returns {Promise<any>} */
+/** Calls a method with POST. @param {Service} service @param {string} method @param {object} body @returns {Promise<any>} */
 export function change(service, method, body) {
   return ask(`api/v1/${service}/${method}`, {
     method: 'POST',
@@ -69,7 +70,7 @@ export function change(service, method, body) {
   })
 }
 
-/** Names one change, so that a repetition is no second one. `randomUUID` is missing on plain HTTP beyond loopback. */
+/** Returns an id that makes a change safe to retry. `crypto.randomUUID` is not available over plain HTTP, except on loopback. */
 export function requestId() {
   return [...crypto.getRandomValues(new Uint8Array(16))].map(byte => byte.toString(16).padStart(2, '0')).join('')
 }

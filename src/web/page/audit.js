@@ -1,4 +1,4 @@
-// Everything that happened, newest first, with a search that needs no syntax.
+// The audit log view: all events, newest first, with a plain-text search.
 
 import { Line } from './happened.js'
 import { useLive } from './live.js'
@@ -8,7 +8,7 @@ import { Rows } from './rows.js'
 
 /** @import { Event as Happened } from 'api' */
 
-/** Most that a node gives at once. */
+/** Maximum number of events that a node returns in one response. */
 const MOST = 10000
 
 /** @param {{ words: string }} props */
@@ -27,11 +27,11 @@ export function Audit({ words: given = '' }) {
     return words.every(word => text.includes(word))
   })
   return html`
-    <header class="title"><h1>Audit</h1></header>
+    <header class="title"><h1>Audit log</h1></header>
     <div class="tools">
-      <input type="search" class="filter" placeholder="Search: who, what, where" aria-label="Search the audit trail" value=${search} onInput=${(/** @type {any} */ event) => setSearch(event.target.value)} />
-      <span class="quiet" role="status">${found.length} of the newest ${all.length}</span>
-      ${value.events.length >= limit && limit < MOST && html`<button onClick=${() => setLimit(MOST)}>Look further back</button>`}
+      <input type="search" class="filter" placeholder="Search by user, event, cluster or server" aria-label="Search the audit log" value=${search} onInput=${(/** @type {any} */ event) => setSearch(event.target.value)} />
+      <span class="quiet" role="status">${found.length} of the latest ${all.length} events</span>
+      ${value.events.length >= limit && limit < MOST && html`<button onClick=${() => setLimit(MOST)}>Load older events</button>`}
     </div>
     <div class="events"><${Rows} items=${found.map(event => ({ key: `${event.index}.${event.part}`, event }))}
       row=${(/** @type {{ event: Happened }} */ { event }) => html`<${Line} event=${event} />`} /></div>`
