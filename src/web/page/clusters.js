@@ -1,4 +1,5 @@
-// All clusters, worst first, under one sentence that says whether anybody is needed.
+// The overview: all clusters, most severe first, under a headline that says whether any of them needs
+// attention.
 
 import { ask } from './dialog.js'
 import { operations } from './operations.js'
@@ -25,7 +26,7 @@ function Cluster({ standing: { cluster, name, level, text }, id }) {
   </a>`
 }
 
-/** What it reads first; index.html has the browser ask for it even earlier. */
+/** Fetches the data of the overview before the first render. index.html preloads the same URLs. */
 export const readClusters = () =>
   Promise.all([readAhead('Topology', 'ListClusters'), readAhead('Topology', 'ListProblems'), readAhead('Recovery', 'ListRecoveries', { limit: 200 })])
 
@@ -45,7 +46,7 @@ export function Clusters() {
   const shown = all.filter(standing => words.every(word => searched(standing).includes(word)))
   const said = verdict(all)
 
-  /** Arrows walk through the list, also from the filter. @param {KeyboardEvent} event */
+  /** Moves through the list with the arrow keys, also while the filter has the focus. @param {KeyboardEvent} event */
   const key = event => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key]
     if (event.key === 'Enter' && event.target instanceof HTMLInputElement && shown[0]) go(to('cluster', shown[0].name))
@@ -63,7 +64,7 @@ export function Clusters() {
     ${all.length === 0 ? html`<button class="main" onClick=${() => ask(operations.discover({}))}>Add a cluster</button>` : html`
     <div ref=${frame} onKeyDown=${key}>
       <div class="tools">
-        <input type="search" class="filter" placeholder="Filter: name, server, problem" aria-label="Filter the clusters" value=${filter} onInput=${(/** @type {any} */ event) => setFilter(event.target.value)} />
+        <input type="search" class="filter" placeholder="Filter by name, server or problem" aria-label="Filter the clusters" value=${filter} onInput=${(/** @type {any} */ event) => setFilter(event.target.value)} />
         <span class="quiet" role="status">${filter ? `${shown.length} of ${all.length}` : counted(all.length, 'cluster')}</span>
         <button onClick=${() => ask(operations.evacuate({}))}>Evacuate a datacenter</button>
         <button onClick=${() => ask(operations.discover({}))}>Add a cluster</button>

@@ -1,4 +1,5 @@
-// Every change goes this way: the question, what would come of it or why it is refused, and one confirmation.
+// The dialog through which every change is made: it collects the input, shows a dry run or the reason for a
+// refusal, and asks for confirmation.
 
 import { change, Refused as Refusal, requestId, Unreachable } from './api.js'
 import { lost } from './live.js'
@@ -17,34 +18,34 @@ const said = store('')
 /** Opens the dialog. @param {Operation} operation */
 export const ask = operation => asked.set(operation)
 
-/** Tells something that needs no answer. @param {string} text */
+/** Shows a short notification. @param {string} text */
 export const tell = text => said.set(text)
 
 const TYPING_MS = 250
 const AGAIN_MS = 3000
 const TOLD_MS = 8000
 
-/** Who asks, for the audit trail: remembered by this browser. */
+/** The user's name for the audit log, kept in the browser's local storage. */
 const signature = {
   get: () => localStorage.getItem('by') ?? '',
   set: (/** @type {string} */ name) => localStorage.setItem('by', name),
 }
 
-/** @param {Operation} operation @param {Values} values What is missing or makes no sense, in words. */
+/** Returns a message about the first missing or invalid field. @param {Operation} operation @param {Values} values */
 function missing(operation, values) {
   for (const field of operation.fields) {
     const value = values[field.name]
-    if (field.needed && !value) return `${field.label}: needed`
-    if (field.kind === 'span' && value && parseSpan(value) === undefined) return `${field.label}: a number and a unit, such as 30m, 2h or 1d`
+    if (field.needed && !value) return `${field.label} is required.`
+    if (field.kind === 'span' && value && parseSpan(value) === undefined) return `${field.label} must be a number with a unit, such as 30m, 2h or 1d.`
   }
 }
 
-/** What would come of it; nothing is changed. @param {Operation} operation @param {Values} values @param {string} by */
+/** Previews the operation without changing anything. @param {Operation} operation @param {Values} values @param {string} by */
 async function look(operation, values, by) {
   return operation.look ? operation.look(values, by) : send(operation, values, { validate_only: true, by })
 }
 
-/** Has it done. @param {Operation} operation @param {Values} values @param {Way} way */
+/** Executes the operation. @param {Operation} operation @param {Values} values @param {Way} way */
 async function carry(operation, values, way) {
   const named = operation.unchecked ? {} : { request_id: way.id }
   return operation.carry ? operation.carry(values, way) : send(operation, values, { ...named, by: way.by })
@@ -52,15 +53,15 @@ async function carry(operation, values, way) {
 
 /** @param {Operation} operation @param {Values} values @param {object} more */
 function send({ call, body }, values, more) {
-  if (!call) throw new Error('a question that asks for nothing')
+  if (!call) throw new Error('the operation defines no API call')
   return change(...call, { ...body?.(values), ...more })
 }
 
-/** @param {{ error?: Error, answer?: any }} tried @returns {boolean} */
+/** Returns whether a dry run was refused. @param {{ error?: Error, answer?: any }} tried @returns {boolean} */
 const refuses = ({ error, answer }) =>
   !!error || answer?.plan?.blocked_by.length > 0 || answer?.blocked_by?.length > 0 || (answer?.parts?.every(refuses) ?? false)
 
-/** Whether nobody knows what became of a call. @param {unknown} error */
+/** Returns whether a failed request may have taken effect. @param {unknown} error */
 const isUnknown = error => error instanceof Unreachable || (error instanceof Refusal && error.status === 504)
 
 export function Dialog() {
@@ -95,13 +96,13 @@ function Question({ operation }) {
     setTried({})
     if (lacks || operation.unchecked) return
     let over = false
-    const ask = () => look(operation, values, by).then(answer => ({ answer }), error => ({ error })).then(now => {
+    const refresh = () => look(operation, values, by).then(answer => ({ answer }), error => ({ error })).then(now => {
       if (over) return
       setTried(now)
-      // What stands in the way may pass.
-      if (refuses(now)) timer = setTimeout(ask, AGAIN_MS)
+      // The cause of a refusal may be temporary.
+      if (refuses(now)) timer = setTimeout(refresh, AGAIN_MS)
     })
-    let timer = setTimeout(ask, values === operation.values ? 0 : TYPING_MS)
+    let timer = setTimeout(refresh, values === operation.values ? 0 : TYPING_MS)
     return () => {
       over = true
       clearTimeout(timer)
@@ -115,18 +116,19 @@ function Question({ operation }) {
   async function confirm(event) {
     event.preventDefault()
     if (!ready && !unknown) return
-    say('Asking for it …')
+    say('Submitting …')
     signature.set(by)
     try {
       const answer = await carry(operation, values, { id: id.current, by, say })
       frame.current?.close()
-      tell(operation.ended ? `Begun: ${operation.title}` : `Done: ${answer.effects?.join('; ') || answer.text || operation.title}`)
-      operation.ended?.(answer).then(tell, error => tell(`Nobody knows what became of it: ${error.message}`))
+      tell(operation.ended ? `Started: ${operation.title}` : `Done: ${answer.effects?.join('; ') || answer.text || operation.title}`)
+      operation.ended?.(answer).then(tell, error => tell(`The outcome is unknown: ${error.message}`))
       const next = operation.after?.(answer)
       if (next) go(next)
     } catch (error) {
       if (error instanceof Unreachable) lost()
-      // Only what may have happened is asked for again under the same name. What was refused is looked at anew: it may pass.
+      // If the change may have been applied, a retry must reuse the request id. After a refusal, use a new id
+      // and repeat the dry run, because the cause may be temporary.
       if (isUnknown(error)) setTried({ error: /** @type {Error} */ (error) })
       else {
         id.current = requestId()
@@ -143,17 +145,17 @@ function Question({ operation }) {
       ${operation.fields.map((field, index) => html`<${Input} field=${field} value=${values[field.name]} first=${index === 0}
         set=${(/** @type {any} */ value) => setValues(now => ({ ...now, [field.name]: value }))} />`)}
       <div class="answer" aria-live="polite">
-        ${refused && !doing && !tried.error && html`<p class="refusal"><strong>Not done:</strong> ${refused.message}</p>`}
+        ${refused && !doing && !tried.error && html`<p class="refusal"><strong>Failed:</strong> ${refused.message}</p>`}
         ${lacks || doing ? html`<p class="quiet">${lacks || doing}</p>`
-          : unknown ? html`<p class="refusal"><strong>Nobody knows whether it was done.</strong> Asking again is safe: it is not done twice.</p>`
+          : unknown ? html`<p class="refusal"><strong>The outcome is unknown.</strong> It is safe to retry: the change is not applied twice.</p>`
           : tried.error ? html`<${Why} error=${tried.error} />`
           : tried.answer ? html`<${Outcome} answer=${tried.answer} />`
-          : !operation.unchecked && html`<p class="quiet">Looking what would happen …</p>`}
+          : !operation.unchecked && html`<p class="quiet">Loading preview …</p>`}
       </div>
       <footer>
-        <label class="by">You are <input value=${by} placeholder="name, for the audit trail" onInput=${(/** @type {any} */ event) => setBy(event.target.value)} /></label>
-        <button type="button" onClick=${() => frame.current?.close()}>Leave it</button>
-        <button class=${operation.grave ? 'grave' : 'main'} disabled=${!ready && !unknown}>${unknown ? 'Ask again' : operation.confirm}</button>
+        <label class="by">Your name <input value=${by} placeholder="for the audit log" onInput=${(/** @type {any} */ event) => setBy(event.target.value)} /></label>
+        <button type="button" onClick=${() => frame.current?.close()}>Cancel</button>
+        <button class=${operation.grave ? 'grave' : 'main'} disabled=${!ready && !unknown}>${unknown ? 'Retry' : operation.confirm}</button>
       </footer>
     </form>
   </dialog>`
@@ -180,9 +182,9 @@ function Input({ field, value, set, first }) {
 /** @param {{ error: Error }} props */
 const Why = ({ error }) => html`<${Refused} refusal=${{ reason: error instanceof Refusal ? error.reason : '', text: error.message }} />`
 
-/** What would become of each cluster. @param {{ parts: import('./work.js').Part[] }} props */
+/** Shows the dry run of each affected cluster. @param {{ parts: import('./work.js').Part[] }} props */
 const Parts = ({ parts }) => html`
-  ${!parts.length && html`<p>No server is known to stand there.</p>`}
+  ${!parts.length && html`<p>No matching servers.</p>`}
   ${parts.map(({ name, told, answer, error }) => html`<section>
     ${parts.length > 1 && html`<h3>${name}</h3>`}
     ${told.map(text => html`<p>${text}</p>`)}
@@ -197,7 +199,7 @@ function Outcome({ answer }) {
   const said = [
     ...answer.effects ?? [],
     ...answer.members ? [`${answer.members.length} servers found: ${answer.members.map((/** @type {any} */ member) => member.address).join(', ')}`] : [],
-    ...answer.acknowledged ? [`Acknowledges ${answer.acknowledged.length ? `recovery ${answer.acknowledged.join(', ')}` : 'nothing: there is none'}`] : [],
+    ...answer.acknowledged ? [`Acknowledges ${answer.acknowledged.length ? `recovery ${answer.acknowledged.join(', ')}` : 'nothing: no recovery is waiting for acknowledgement'}`] : [],
   ]
   return html`<ul class="effects">${said.map(text => html`<li>${text}</li>`)}</ul>
     ${answer.warnings?.length > 0 && html`<ul class="warnings">${answer.warnings.map((/** @type {string} */ text) => html`<li>${text}</li>`)}</ul>`}`

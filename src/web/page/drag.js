@@ -1,13 +1,14 @@
-// Dragging one or several rows onto another with a mouse or a pen. Fingers scroll; for them, and for keys, there is a dialog.
+// Drag and drop of one or more rows with a mouse or pen. Touch input scrolls instead; touch and keyboard
+// users have a dialog.
 
-/** How far the pointer goes before a click becomes a drag. */
+/** Distance in pixels that the pointer must move before a click becomes a drag. */
 const SLACK = 6
-/** Closer than this to the window's edge it scrolls. */
+/** The window scrolls while the pointer is within this many pixels of its edge. */
 const EDGE = 60
 
 /**
  * @param {{ picked: (key: string) => { key: string, name: string }[], dropped: (keys: string[], target: string) => void }} on
- * @returns {(event: PointerEvent) => void} What a tree does at `pointerdown`. Rows and other targets bear `data-server`.
+ * @returns {(event: PointerEvent) => void} The tree's `pointerdown` handler. Rows and other drop targets have a `data-server` attribute.
  */
 export function draggable({ picked, dropped }) {
   return begin => {
@@ -53,7 +54,7 @@ export function draggable({ picked, dropped }) {
       if (!ghost) return
       ghost.remove()
       tree.classList.remove('dragging')
-      // The click that follows a drag is none.
+      // Suppress the click event that follows a drag.
       const swallow = (/** @type {Event} */ click) => click.stopPropagation()
       addEventListener('click', swallow, true)
       setTimeout(() => removeEventListener('click', swallow, true))

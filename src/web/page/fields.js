@@ -1,4 +1,4 @@
-// What questions ask for.
+// Input fields that several dialogs share.
 
 import { read } from './api.js'
 
@@ -8,32 +8,32 @@ import { read } from './api.js'
  */
 
 /** @type {Field} */
-export const WHY = { name: 'why', label: 'Why', hint: 'for the next person on call', needed: true }
+export const WHY = { name: 'why', label: 'Reason', hint: 'recorded in the audit log', needed: true }
 /** @type {Field} */
-export const FOR = { name: 'for', label: 'For how long', hint: '30m, 2h, 1d', kind: 'span', needed: true }
+export const FOR = { name: 'for', label: 'Duration', hint: '30m, 2h, 1d', kind: 'span', needed: true }
 
-const CHOOSE = { value: '', label: 'choose one' }
+const CHOOSE = { value: '', label: 'Select …' }
 const choice = (/** @type {string} */ value) => ({ value, label: value })
 
-/** Who could be the new source of some servers. @param {string} cluster @param {string[]} but @returns {Field} */
+/** Returns a field for choosing a new replication source. @param {string} cluster @param {string[]} but @returns {Field} */
 export const source = (cluster, but) => ({
-  name: 'below', label: 'Below', kind: 'choice', needed: true,
+  name: 'below', label: 'New source', kind: 'choice', needed: true,
   async options() {
     const { value } = await read('Topology', 'GetCluster', { cluster })
     return [CHOOSE, ...value.members.filter(member => !but.includes(member.address)).map(member => choice(member.address))]
   },
 })
 
-/** Who could be the new primary. @param {string} cluster @returns {Field} */
+/** Returns a field for choosing the new primary. @param {string} cluster @returns {Field} */
 export const successor = cluster => ({
   name: 'to', label: 'New primary', kind: 'choice',
   async options() {
     const { value } = await read('Topology', 'GetCluster', { cluster })
-    return [{ value: '', label: 'the best one' }, ...value.members.filter(member => member.address !== value.primary).map(member => choice(member.address))]
+    return [{ value: '', label: 'Best candidate' }, ...value.members.filter(member => member.address !== value.primary).map(member => choice(member.address))]
   },
 })
 
-/** Where servers stand. @type {Field} */
+/** A field for choosing one of the datacenters that have servers. @type {Field} */
 export const DATACENTER = {
   name: 'datacenter', label: 'Datacenter', kind: 'choice', needed: true,
   async options() {

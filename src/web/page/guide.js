@@ -1,4 +1,5 @@
-// What the documentation says about a problem's code or a refusal's reason, where it is needed. The pages are the repository's own.
+// Shows the runbook of a problem code or the advice for a refusal reason, from the Markdown files in
+// src/model/guide.
 
 import { html, useEffect, useState } from './preact.js'
 
@@ -17,7 +18,7 @@ function page(name) {
   return asked
 }
 
-/** Bold, italics, code; a link is its words, since the page it leads to is not here. @param {string} text @returns {(string | VNode)[]} */
+/** Renders bold, italics and code. Links become plain text, because the node does not serve their targets. @param {string} text @returns {(string | VNode)[]} */
 function inline(text) {
   return text.replace(/\[([^\]]*)\]\([^)]*\)/g, '$1').split(/(`[^`]+`|\*\*[^*]+\*\*|\*[^*]+\*)/).map(part => {
     if (part.startsWith('`')) return html`<code>${part.slice(1, -1)}</code>`
@@ -27,7 +28,7 @@ function inline(text) {
   })
 }
 
-/** The few forms that those pages use. @param {string} text */
+/** Renders the subset of Markdown that the runbooks use. @param {string} text */
 export function markdown(text) {
   return text.trim().split(/\n\n+/).map(block => {
     if (block.startsWith('```')) return html`<pre>${block.replace(/^```.*\n|\n?```$/g, '')}</pre>`
@@ -36,10 +37,10 @@ export function markdown(text) {
   })
 }
 
-/** The section of a code in problems.md. @param {string} text @param {string} code */
+/** Returns the section of problems.md for a problem code. @param {string} text @param {string} code */
 export const section = (text, code) => text.split(/^##+ /m).find(part => part.split('\n', 1)[0].trim() === code)?.split('\n').slice(1).join('\n')
 
-/** What the row of a reason in refusals.md says to do. @param {string} text @param {string} reason */
+/** Returns the advice for a refusal reason from the table in refusals.md. @param {string} text @param {string} reason */
 export const row = (text, reason) => text.split('\n').find(line => line.startsWith(`| \`${reason}\``))?.split(' | ').at(-1)?.replace(/\s*\|$/, '')
 
 /** @param {{ code: string }} props */
@@ -60,7 +61,7 @@ function Text({ name, find, word, quiet }) {
   useEffect(() => {
     let over = false
     const say = (/** @type {string} */ said) => void (over || setText(said))
-    page(name).then(whole => say(find(whole, word) ?? (quiet ? '' : `The documentation says nothing about ${word}.`)), () => say(quiet ? '' : 'The documentation did not arrive.'))
+    page(name).then(whole => say(find(whole, word) ?? (quiet ? '' : `There is no runbook for ${word}.`)), () => say(quiet ? '' : 'The runbook could not be loaded.'))
     return () => void (over = true)
   }, [name, word])
   return text ? html`<div class="guide-text">${markdown(text)}</div>` : null

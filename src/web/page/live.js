@@ -1,20 +1,20 @@
-// The stream of events, and whether this page still hears its node.
+// The event stream, and the state of the connection to the node.
 
 import { read } from './api.js'
 import { useEffect, useState } from './preact.js'
 
 /** @import { Event as Happened } from 'api' */
 
-/** How many events are kept for the lists that show the newest. */
+/** Number of recent events kept in memory for the event lists. */
 const KEPT = 300
 const RETRY_MS = [200, 500, 1000, 2000]
 
 export const live = {
   /** @type {'connecting' | 'live' | 'lost'} */
   state: 'connecting',
-  /** When the state began. */
+  /** When `state` last changed. */
   since: Date.now(),
-  /** Whether the last answers came from a node that knows no leader. */
+  /** Whether the latest responses came from a node that knows no leader. */
   stale: false,
   /** @type {Happened[]} Oldest first. */
   events: [],
@@ -28,7 +28,7 @@ let source
 let retry
 let failures = 0
 
-/** Calls `listener` with each event, and with nothing when the connection's state changes. @param {(event: Happened | undefined) => void} listener */
+/** Calls `listener` with each event, and with `undefined` when the connection state changes. @param {(event: Happened | undefined) => void} listener */
 export function listen(listener) {
   listeners.add(listener)
   return () => void listeners.delete(listener)
@@ -51,7 +51,7 @@ export function answeredStale(stale) {
   tell()
 }
 
-/** Somebody got no answer, or the stream broke. */
+/** Marks the connection as lost and schedules a reconnect. Called when a request gets no response or the stream breaks. */
 export function lost() {
   become('lost')
   source?.close()
@@ -63,7 +63,7 @@ export function lost() {
 /** @param {Happened} event */
 function take(event) {
   const last = live.events.at(-1)
-  // A new stream begins with the whole of the last index.
+  // A new stream repeats all events of the last index, so skip duplicates.
   if (last && (event.index < last.index || (event.index === last.index && event.part <= last.part))) return
   live.events = [...live.events.slice(1 - KEPT), event]
   tell(event)
@@ -74,7 +74,8 @@ async function connect() {
   if (source || document.hidden) return
   const opened = live.events.at(-1)?.index
   try {
-    // After a long silence the cursor may be older than what is kept: the list always answers.
+    // After a long disconnection the last index may no longer be retained. The stream would fail then, but
+    // `ListEvents` does not.
     const { value } = await read('Events', 'ListEvents', { newest: true, limit: KEPT, from_index: opened ?? 0, stale: true })
     if (source || document.hidden) return
     value.events.forEach(take)
@@ -90,7 +91,7 @@ async function connect() {
   source.onerror = lost
 }
 
-/** A hidden page holds no connection: a browser has six for one host, and ten tabs are soon open in a bad night. */
+/** Starts the event stream. Hidden tabs close theirs, because a browser allows only six connections per host across all tabs. */
 export function startLive() {
   document.addEventListener('visibilitychange', () => {
     if (!document.hidden) return void connect()
@@ -101,7 +102,7 @@ export function startLive() {
   connect()
 }
 
-/** Renders again when something happens, or the connection's state changes. */
+/** Returns the connection state and recent events, and re-renders the component when they change. */
 export function useLive() {
   const [, again] = useState(0)
   useEffect(() => listen(() => again(count => count + 1)), [])

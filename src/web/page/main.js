@@ -1,4 +1,4 @@
-// The frame of the page: where one is, whether the page still hears its node, and which view stands below.
+// Entry point of the web UI: the navigation bar, the connection banner and the current view.
 
 import { Audit } from './audit.js'
 import { Cluster } from './cluster.js'
@@ -27,16 +27,16 @@ function view([name, ...rest]) {
     case 'audit': return html`<${Audit} key=${rest[0]} words=${rest[0]} />`
     case 'policy': return html`<${Policy} />`
     case 'nodes': return html`<${Nodes} />`
-    default: return html`<h1>There is no such view</h1><p><a href=${to('')}>All clusters</a></p>`
+    default: return html`<h1>Page not found</h1><p><a href=${to('')}>All clusters</a></p>`
   }
 }
 
-const PARTS = { '': 'Clusters', recoveries: 'Recoveries', audit: 'Audit', policy: 'Policy', nodes: 'Nodes' }
+const PARTS = { '': 'Clusters', recoveries: 'Recoveries', audit: 'Audit log', policy: 'Policy', nodes: 'Nodes' }
 
-/** The part that a view belongs to. @type {Record<string, string>} */
+/** The navigation tab of each view that has no tab of its own. @type {Record<string, string>} */
 const BELONGS = { cluster: '', server: '', plan: '', recovery: 'recoveries' }
 
-/** What is shown may be old, and the reader must know. */
+/** Warns that the displayed data may be out of date. */
 function Connection() {
   const live = useLive()
   const [, tick] = useState(0)
@@ -46,8 +46,8 @@ function Connection() {
     return () => clearInterval(timer)
   }, [lost])
   return html`<div role="alert">
-    ${lost && html`<p class="banner bad"><strong>No connection to this node for ${span(Math.max(1000, Date.now() - live.since))}.</strong> What you see is from before. Trying again; another node shows the same.</p>`}
-    ${!lost && live.stale && html`<p class="banner bad"><strong>The nodes have no leader: nothing is repaired now.</strong> You see what this node knows. <a href=${to('nodes')}>The nodes</a></p>`}
+    ${lost && html`<p class="banner bad"><strong>No connection to this node for ${span(Math.max(1000, Date.now() - live.since))}.</strong> The data shown may be out of date. Reconnecting … You can also open the web UI of another node.</p>`}
+    ${!lost && live.stale && html`<p class="banner bad"><strong>The group has no leader, so automatic recovery is unavailable.</strong> Showing this node's local state. <a href=${to('nodes')}>View nodes</a></p>`}
   </div>`
 }
 
@@ -74,8 +74,8 @@ function Page() {
 
   return html`
     <header class="top">
-      <nav aria-label="Parts">${Object.entries(PARTS).map(([name, label]) => html`<a href=${to(name)} aria-current=${name === part ? 'page' : undefined}>${label}</a>`)}</nav>
-      <span class="state ${state}" title="Connection to this node">${state === 'live' ? 'live' : state === 'lost' ? 'lost' : '…'}</span>
+      <nav aria-label="Main">${Object.entries(PARTS).map(([name, label]) => html`<a href=${to(name)} aria-current=${name === part ? 'page' : undefined}>${label}</a>`)}</nav>
+      <span class="state ${state}" title="Connection to this node">${state === 'live' ? 'live' : state === 'lost' ? 'disconnected' : '…'}</span>
       <button class="open-palette" onClick=${() => openPalette()}>Command <kbd>/</kbd></button>
     </header>
     <${Connection} />
@@ -83,7 +83,7 @@ function Page() {
     <${Dialog} /><${Palette} />`
 }
 
-/** Longest wait for a first view that is whole: then it says that it looks. */
+/** How long the first render waits for the overview's data before it shows a loading message. */
 const PATIENCE_MS = 100
 
 function show() {

@@ -1,4 +1,4 @@
-// The group of nodes itself: who leads, who is missing, and whether a failover could still be agreed on.
+// The nodes view: which node is the leader, which are unreachable, and whether the group still has a quorum.
 
 import { ask } from './dialog.js'
 import { operations } from './operations.js'
@@ -8,17 +8,17 @@ import { plain, span } from './words.js'
 
 /** @import { GroupStatus } from 'api' */
 
-/** @param {GroupStatus} status @returns {{ level: string, title: string, text: string }} */
+/** Returns the headline about the group's quorum. @param {GroupStatus} status @returns {{ level: string, title: string, text: string }} */
 export function strength(status) {
   if (status.wiped) return { level: 'bad', title: 'This node lost its data', text: status.wiped }
-  if (!status.initialised) return { level: 'note', title: 'This node belongs to no group yet', text: 'quorate nodes init makes one.' }
+  if (!status.initialised) return { level: 'note', title: 'This node is not in a group yet', text: 'Create one with: quorate nodes init' }
   const voters = status.nodes.filter(node => node.voter)
   const need = Math.floor(voters.length / 2) + 1
   const gone = voters.filter(node => node.role === 'NODE_ROLE_UNREACHABLE')
-  if (!status.leader) return { level: 'bad', title: 'The group has no leader', text: `Nothing is repaired until ${need} of ${voters.length} nodes hear each other.` }
+  if (!status.leader) return { level: 'bad', title: 'The group has no leader', text: `Automatic recovery is unavailable until ${need} of ${voters.length} nodes can reach each other.` }
   const spare = voters.length - gone.length - need
-  if (!gone.length) return { level: 'good', title: `All ${voters.length} nodes are there`, text: spare ? `${spare} may be lost before nothing is repaired any more.` : 'None may be lost.' }
-  return { level: spare > 0 ? 'look' : 'bad', title: `Node ${gone.map(node => node.id).join(', ')} is missing`, text: spare > 0 ? `Failovers go on; ${spare} more may be lost.` : 'Failovers go on. If one more is lost, nothing is repaired.' }
+  if (!gone.length) return { level: 'good', title: `All ${voters.length} nodes are reachable`, text: spare ? `The group keeps its quorum if ${spare} of them fail${spare === 1 ? 's' : ''}.` : 'The group loses its quorum if any node fails.' }
+  return { level: spare > 0 ? 'look' : 'bad', title: `Node ${gone.map(node => node.id).join(', ')} is unreachable`, text: spare > 0 ? `Failover still works. The group can lose ${spare} more and keep its quorum.` : 'Failover still works, but the group loses its quorum if one more node fails.' }
 }
 
 export function Nodes() {
@@ -29,11 +29,11 @@ export function Nodes() {
     <section class="verdict ${said.level}" aria-live="polite"><h1>${said.title}</h1><p>${said.text}</p></section>
     <p class="quiet">Group ${status.group}, term ${status.term}, log index ${status.log_index}, answered by node ${status.answered_by}</p>
     <table class="settings">
-      <thead><tr><th>Node</th><th>Role</th><th>Address</th><th>Datacenter</th><th>Heard</th><th>Applied</th><th>Version</th><th><span class="unseen">Lead</span></th></tr></thead>
+      <thead><tr><th>Node</th><th>Role</th><th>Address</th><th>Datacenter</th><th>Last contact</th><th>Applied</th><th>Version</th><th><span class="unseen">Actions</span></th></tr></thead>
       <tbody>${status.nodes.map(node => html`<tr key=${node.id} class=${node.role === 'NODE_ROLE_UNREACHABLE' ? 'bad' : ''}>
-        <td>${node.id}</td><td>${plain(node.role)}${!node.voter && node.role !== 'NODE_ROLE_LEARNER' ? ', no voter' : ''}</td><td class="name">${node.address}</td><td>${node.datacenter}</td>
+        <td>${node.id}</td><td>${plain(node.role)}${!node.voter && node.role !== 'NODE_ROLE_LEARNER' ? ', non-voting' : ''}</td><td class="name">${node.address}</td><td>${node.datacenter}</td>
         <td class="number">${node.heard_ms === undefined ? '' : `${span(node.heard_ms)} ago`}</td><td class="number">${node.applied ?? ''}</td><td>${node.version}</td>
-        <td>${node.role === 'NODE_ROLE_FOLLOWER' && node.voter && html`<button onClick=${() => ask(operations.leader({ to: node.id }))}>Let it lead</button>`}</td>
+        <td>${node.role === 'NODE_ROLE_FOLLOWER' && node.voter && html`<button onClick=${() => ask(operations.leader({ to: node.id }))}>Make leader</button>`}</td>
       </tr>`)}</tbody>
     </table>`
 }

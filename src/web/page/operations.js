@@ -1,4 +1,5 @@
-// What a person can have done, each as one question: what it needs to know, and how it is asked. The dialog does the rest.
+// The operations that a user can start. Each defines its dialog's text and fields, and its API call;
+// dialog.js runs them.
 
 import { FOR, source, successor, WHY } from './fields.js'
 import { to } from './routes.js'
@@ -8,39 +9,41 @@ import { counted, parseSpan } from './words.js'
 /** @import { Services } from 'api' */
 /** @import { Field } from './fields.js' */
 /** @typedef {Record<string, any>} Values */
-/** @typedef {{ id: string, by: string, say: (text: string) => void }} Way Names the change and who asks; `say` tells how far it is. */
+/** @typedef {{ id: string, by: string, say: (text: string) => void }} Way The request id, the user's name, and a callback that shows progress. */
 /**
  * @typedef {{ title: string, about: string, confirm: string, grave?: boolean, fields: Field[], values: Values, unchecked?: boolean,
  *   call?: [service: keyof Services, method: string], body?: (values: Values) => object,
  *   look?: (values: Values, by: string) => Promise<any>, carry?: (values: Values, way: Way) => Promise<any>,
  *   after?: (answer: any) => string, ended?: (answer: any) => Promise<string> }} Operation
- *   `call` and `body`: the one change that it is; otherwise `look` tells what would come of it, and `carry` does it. `unchecked`: it cannot be tried
- *   without being done. `after`: where to go when it is done. `ended`: waits for what goes on after the answer, and tells what became of it.
+ *   An operation is either one API call (`call` and `body`), or has its own dry run (`look`) and action (`carry`).
+ *   `about` is the description and `confirm` the button label. `grave` styles the button as dangerous. `unchecked` means that
+ *   there is no dry run. `after` returns the route to open on success. `ended` waits for work that continues after the
+ *   response, and returns a message about its outcome.
  */
 
 /** @import { Operation as Arranged } from 'api' */
 
-/** @param {Arranged} started */
+/** Waits for a topology operation and returns a message about its outcome. @param {Arranged} started */
 async function arranged(started) {
   const now = await settled(started)
-  return now.state === 'done' || !now.id ? `Done: ${now.wish}` : `Not done (${now.state}): ${now.wish}. ${now.why}`
+  return now.state === 'done' || !now.id ? `Done: ${now.wish}` : `Not completed (${now.state}): ${now.wish}. ${now.why}`
 }
 
-/** A wish of who replicates from whom. @param {(values: Values) => object} body @returns {Pick<Operation, 'call' | 'body' | 'ended'>} */
-const wish = body => ({ call: ['Arrange', 'Arrange'], body, ended: arranged })
+/** Returns the API call of an operation that changes the replication topology. @param {(values: Values) => object} body @returns {Pick<Operation, 'call' | 'body' | 'ended'>} */
+const topologyChange = body => ({ call: ['Arrange', 'Arrange'], body, ended: arranged })
 
 /** @type {Record<string, (about: Values) => Operation>} */
 export const operations = {
   ...work,
 
   switchover: ({ cluster, name = cluster, to: wish = '', kill_writers = false }) => ({
-    title: `Switch ${name} over`,
-    about: 'Changes the healthy primary without losing a write. The old one becomes a replica. Writes pause for some 40 ms.',
+    title: `Switch over ${name}`,
+    about: 'Replaces a healthy primary without losing any writes. The old primary becomes a replica. Writes pause for about 40 ms.',
     confirm: 'Switch over',
     fields: [
       successor(cluster),
-      { name: 'kill_writers', label: 'End client sessions that would hold it up', kind: 'check' },
-      { name: 'prepared_xa', label: 'Although a prepared XA transaction exists', kind: 'check' },
+      { name: 'kill_writers', label: 'Kill client sessions that would block the switchover', kind: 'check' },
+      { name: 'prepared_xa', label: 'Proceed despite a prepared XA transaction', kind: 'check' },
     ],
     values: { to: wish, kill_writers },
     call: ['Recovery', 'Switchover'],
@@ -49,16 +52,16 @@ export const operations = {
   }),
 
   failover: ({ cluster, name = cluster, to: wish = '', waive = [] }) => ({
-    title: `Replace the primary of ${name} by force`,
-    about: 'For a primary that is dead though the nodes cannot prove it. A healthy one is changed by a switchover, which loses nothing.',
-    confirm: 'Replace it now',
+    title: `Force a failover of ${name}`,
+    about: 'Use this if the primary is dead but the nodes cannot confirm it. To replace a healthy primary, use a switchover, which loses no data.',
+    confirm: 'Fail over now',
     grave: true,
     fields: [
       successor(cluster),
-      { name: 'WAIVER_VERDICT', label: 'Although no majority of the nodes calls it dead', kind: 'check' },
-      { name: 'WAIVER_BLOCK', label: 'Although the last recovery is not acknowledged', kind: 'check' },
-      { name: 'WAIVER_DISABLED', label: 'Although recoveries are off, or it is in downtime or maintenance', kind: 'check' },
-      { name: 'WAIVER_LOSS', label: 'Although writes are, or may be, lost', kind: 'check' },
+      { name: 'WAIVER_VERDICT', label: 'Proceed even if no majority of nodes sees the primary as failed', kind: 'check' },
+      { name: 'WAIVER_BLOCK', label: 'Proceed during the cooldown of an unacknowledged recovery', kind: 'check' },
+      { name: 'WAIVER_DISABLED', label: 'Proceed despite disabled recoveries, downtime or maintenance', kind: 'check' },
+      { name: 'WAIVER_LOSS', label: 'Proceed even if writes will or may be lost', kind: 'check' },
     ],
     values: { to: wish, ...Object.fromEntries(waive.map((/** @type {string} */ rule) => [`WAIVER_${rule.toUpperCase()}`, true])) },
     call: ['Recovery', 'Failover'],
@@ -68,7 +71,7 @@ export const operations = {
 
   move: ({ cluster, name = cluster, servers, below = '' }) => ({
     title: `Move ${servers.length === 1 ? servers[0] : counted(servers.length, 'server')} of ${name}`,
-    about: 'It replicates from another server then. Its own replicas come with it.',
+    about: 'Changes the replication source. A moved server keeps its own replicas.',
     confirm: 'Move',
     fields: [source(cluster, servers)],
     values: { below },
@@ -76,53 +79,53 @@ export const operations = {
   }),
   clear: ({ server }) => ({
     title: `Move the replicas of ${server} away`,
-    about: 'They replicate from its own source then, so that it can be taken out.',
-    confirm: 'Move them',
+    about: 'Moves the replicas up to the source of this server, so that the server can be taken out of service.',
+    confirm: 'Move replicas',
     fields: [], values: {},
     ...wish(() => ({ drain: { servers: [server] } })),
   }),
   swap: ({ server }) => ({
-    title: `Let ${server} and its source change places`,
-    about: 'The source replicates from it then, and it from whom the source followed.',
-    confirm: 'Swap them',
+    title: `Swap ${server} with its source`,
+    about: 'This server takes the place of its source, which becomes its replica.',
+    confirm: 'Swap',
     fields: [], values: {},
     ...wish(() => ({ swap: server })),
   }),
   regroup: ({ server }) => ({
     title: `Regroup the replicas of ${server}`,
-    about: 'The best of them stands above the others then, and only that one reads from it.',
-    confirm: 'Regroup them',
+    about: 'The best replica becomes the source of the others, and is then the only direct replica of this server.',
+    confirm: 'Regroup',
     fields: [], values: {},
     ...wish(() => ({ regroup: server })),
   }),
   semiSync: ({ cluster, name = cluster, acks = '1' }) => ({
     title: `Semi-sync of ${name}`,
-    about: 'A commit waits until so many replicas have received it.',
-    confirm: 'Set it',
+    about: 'Each commit waits until this number of replicas has received it.',
+    confirm: 'Apply',
     fields: [{ name: 'acks', label: 'Replicas that each commit waits for', kind: 'choice', options: async () => ['0', '1', '2', '3'].map(value => ({ value, label: value === '0' ? 'none: semi-sync off' : value })) }],
     values: { acks: String(acks) },
     ...wish(({ acks }) => ({ semi_sync: { cluster, acks: Number(acks) } })),
   }),
   detach: ({ server }) => ({
     title: `Detach ${server}`,
-    about: 'It applies what it received, and replicates from nobody until somebody attaches it.',
-    confirm: 'Detach it',
+    about: 'The server applies its relay log and then stops replicating until it is attached again.',
+    confirm: 'Detach',
     fields: [], values: {},
     ...wish(() => ({ detach: { servers: [server] } })),
   }),
   attach: ({ server }) => ({
     title: `Attach ${server}`,
-    about: 'It replicates again from the server that it followed before.',
-    confirm: 'Attach it',
+    about: 'The server resumes replication from its previous source.',
+    confirm: 'Attach',
     fields: [], values: {},
     ...wish(() => ({ attach: { servers: [server] } })),
   }),
 
   acknowledge: ({ recovery, cluster, name, all, comment = '' }) => ({
     title: recovery ? `Acknowledge recovery ${recovery}` : `Acknowledge the recoveries ${all ? 'of all clusters' : `of ${name ?? cluster}`}`,
-    about: 'Says that a person has looked. The next failure is repaired by itself again.',
+    about: 'Records that you have reviewed the recovery and ends its cooldown, so that the next failure is handled automatically.',
     confirm: 'Acknowledge',
-    fields: [{ name: 'comment', label: 'What was it?', hint: 'disk of db1 replaced', needed: true }],
+    fields: [{ name: 'comment', label: 'Comment', hint: 'cause of the failure, or what was done', needed: true }],
     values: { comment },
     call: ['Recovery', 'Acknowledge'],
     body: ({ comment }) => ({ comment, ...recovery ? { recovery } : all ? { all: true } : { cluster } }),
@@ -130,7 +133,7 @@ export const operations = {
 
   downtime: ({ server, for: time = '1h', why = '' }) => ({
     title: `Downtime for ${server}`,
-    about: 'No automatic recovery on account of this server for a while.',
+    about: 'During a downtime, a failure of this server does not trigger automatic recovery.',
     confirm: 'Begin downtime',
     fields: [FOR, WHY],
     values: { for: time, why },
@@ -139,7 +142,7 @@ export const operations = {
   }),
   downtimeEnd: ({ server }) => ({
     title: `End the downtime of ${server}`,
-    about: 'Its failure is repaired by itself again.',
+    about: 'A failure of this server triggers automatic recovery again.',
     confirm: 'End downtime',
     fields: [], values: {},
     call: ['Operations', 'SetDowntime'],
@@ -148,7 +151,7 @@ export const operations = {
 
   maintenance: ({ cluster, name = cluster, for: time = '1h', why = '' }) => ({
     title: `Maintenance of ${name}`,
-    about: 'No automatic recovery of this cluster for a while.',
+    about: 'Suspends automatic recovery of this cluster.',
     confirm: 'Begin maintenance',
     fields: [FOR, WHY],
     values: { for: time, why },
@@ -157,7 +160,7 @@ export const operations = {
   }),
   maintenanceEnd: ({ cluster, name = cluster }) => ({
     title: `End the maintenance of ${name}`,
-    about: 'Its failures are repaired by themselves again.',
+    about: 'Resumes automatic recovery of this cluster.',
     confirm: 'End maintenance',
     fields: [], values: {},
     call: ['Operations', 'SetMaintenance'],
@@ -165,9 +168,9 @@ export const operations = {
   }),
 
   recoveries: ({ cluster = '', name = cluster, enabled, why = '' }) => ({
-    title: `Switch automatic recoveries ${enabled ? 'on' : 'off'} ${cluster ? `for ${name}` : 'everywhere'}`,
-    about: enabled ? 'Failures are repaired by themselves again.' : 'Nothing is repaired by itself until somebody switches them on. Your own commands stay possible.',
-    confirm: `Switch ${enabled ? 'on' : 'off'}`,
+    title: `${enabled ? 'Enable' : 'Disable'} automatic recovery ${cluster ? `for ${name}` : 'for all clusters'}`,
+    about: enabled ? 'Failures are handled automatically again.' : 'No failure is handled automatically until recovery is enabled again. Manual operations remain available.',
+    confirm: enabled ? 'Enable' : 'Disable',
     grave: !enabled,
     fields: [{ ...WHY, needed: !enabled }],
     values: { why },
@@ -177,11 +180,11 @@ export const operations = {
 
   rule: ({ server, rule = 'neutral', for: time = '' }) => ({
     title: `Promotion rule of ${server}`,
-    about: 'How gladly it is made the primary.',
-    confirm: 'Set the rule',
+    about: 'Sets how strongly this server is preferred or avoided as the new primary.',
+    confirm: 'Set rule',
     fields: [
       { name: 'rule', label: 'Rule', kind: 'choice', options: async () => ['must', 'prefer', 'neutral', 'prefer_not', 'must_not'].map(value => ({ value, label: value.replace('_', ' ') })) },
-      { name: 'for', label: 'For how long', hint: 'empty: until changed', kind: 'span' },
+      { name: 'for', label: 'Duration', hint: 'leave empty for no expiry', kind: 'span' },
     ],
     values: { rule, for: time },
     call: ['Operations', 'SetPromotionRule'],
@@ -190,8 +193,8 @@ export const operations = {
 
   confirm: ({ server }) => ({
     title: `Confirm ${server}`,
-    about: 'Its identity changed, or it is quarantined with writes that the cluster lacks. Confirmed, it counts again, with what it holds.',
-    confirm: 'Confirm it',
+    about: 'The identity of this server changed, or it is quarantined with transactions that the cluster lacks. Confirming accepts it as a normal member again, with its current data.',
+    confirm: 'Confirm',
     grave: true,
     fields: [], values: {},
     call: ['Topology', 'ConfirmMember'],
@@ -200,12 +203,12 @@ export const operations = {
 
   discover: ({ address = '', alias = '', take_over = false }) => ({
     title: 'Add a cluster',
-    about: 'Name any of its servers: the whole topology is found from there, up and down. No server is changed.',
-    confirm: 'Add it',
+    about: 'Enter any server of the cluster. Its sources and replicas are discovered from there. Replication is not changed.',
+    confirm: 'Add cluster',
     fields: [
       { name: 'address', label: 'Server', hint: 'db1.example:3306', needed: true },
-      { name: 'alias', label: 'Name of the cluster', hint: 'orders' },
-      { name: 'take_over', label: 'Although another group of nodes has it in its care', kind: 'check' },
+      { name: 'alias', label: 'Cluster name', hint: 'orders' },
+      { name: 'take_over', label: 'Take over the cluster if another Quorate group manages it', kind: 'check' },
     ],
     values: { address, alias, take_over },
     call: ['Topology', 'Discover'],
@@ -214,10 +217,10 @@ export const operations = {
   }),
 
   alias: ({ cluster, name = cluster, alias = '' }) => ({
-    title: `Name ${name}`,
-    about: 'The name stands everywhere instead of the id.',
-    confirm: 'Name it',
-    fields: [{ name: 'alias', label: 'Name', hint: 'empty: no name' }],
+    title: `Rename ${name}`,
+    about: 'The name is shown everywhere instead of the cluster id.',
+    confirm: 'Rename',
+    fields: [{ name: 'alias', label: 'Name', hint: 'leave empty to remove the name' }],
     values: { alias },
     call: ['Topology', 'SetAlias'],
     body: ({ alias }) => ({ cluster, alias }),
@@ -226,8 +229,8 @@ export const operations = {
 
   forget: ({ cluster, name = cluster, server }) => ({
     title: `Forget ${server ?? name}`,
-    about: 'Nobody watches it any more, and its failure is not repaired. No server is changed.',
-    confirm: 'Forget it',
+    about: 'Quorate stops monitoring it and no longer handles its failures. Replication is not changed.',
+    confirm: 'Forget',
     grave: true,
     fields: [], values: {},
     call: ['Topology', server ? 'ForgetServer' : 'ForgetCluster'],
@@ -237,8 +240,8 @@ export const operations = {
 
   policy: ({ version = 0, settings }) => ({
     title: `Change ${counted(settings.length, 'setting')} of the policy`,
-    about: 'Holds on all nodes at once.',
-    confirm: 'Change it',
+    about: 'The change applies to all nodes immediately.',
+    confirm: 'Save',
     fields: settings.map((/** @type {{ key: string }} */ { key }) => ({ name: key, label: key, needed: true })),
     values: Object.fromEntries(settings.map((/** @type {{ key: string, value: string }} */ { key, value }) => [key, value])),
     call: ['Policy', 'SetPolicy'],
@@ -246,9 +249,9 @@ export const operations = {
   }),
 
   leader: ({ to: node = 0 }) => ({
-    title: node ? `Make node ${node} the leader` : 'Hand the leadership over',
-    about: 'Running recoveries go on under the new leader.',
-    confirm: 'Hand it over',
+    title: node ? `Make node ${node} the leader` : 'Transfer leadership',
+    about: 'Running recoveries continue under the new leader.',
+    confirm: 'Transfer leadership',
     unchecked: true,
     fields: [], values: {},
     call: ['Nodes', 'TransferLeader'],

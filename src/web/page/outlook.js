@@ -1,4 +1,4 @@
-// What would happen if this primary died now, and what the nodes make of it at present.
+// The failover plan view: what would happen if the primary failed now, and each node's current verdict on it.
 
 import { html } from './preact.js'
 import { PlanView, Refused } from './plan.js'
@@ -10,18 +10,18 @@ import { nameOf } from './words.js'
 /** @param {{ name: string }} props */
 export function Outlook({ name }) {
   const { value, error } = useRead('Recovery', 'Explain', { cluster: name }, { every: 3000, on: event => event.alias === name || event.cluster === name })
-  if (!value) return html`<p class="quiet">${error?.message ?? 'Asking the servers …'}</p>`
+  if (!value) return html`<p class="quiet">${error?.message ?? 'Querying the servers …'}</p>`
   const heir = value.plan?.new_primary
   return html`
     <p><a href=${to('cluster', nameOf(value))}>← ${nameOf(value)}</a></p>
     <section class="verdict ${value.against.length || !heir ? 'look' : 'good'}" aria-live="polite">
-      <h1>If ${value.primary || 'the primary'} died now, ${value.against.length ? 'a person would be needed' : heir ? `${heir} would take over` : 'nobody could take over'}</h1>
+      <h1>If ${value.primary || 'the primary'} failed now, ${value.against.length ? 'manual action would be needed' : heir ? `${heir} would take over` : 'no replica could take over'}</h1>
       <p>${value.agreement?.text}</p>
     </section>
     ${value.against.map(refusal => html`<${Refused} refusal=${refusal} />`)}
     ${value.plan_refusal && html`<${Refused} refusal=${value.plan_refusal} />`}
     ${value.plan && html`<${PlanView} plan=${{ ...value.plan, blocked_by: [] }} />`}
-    <h2>What the nodes see</h2>
+    <h2>Node verdicts</h2>
     <ul class="witnesses">${value.witnesses.map(witness => html`<${Said} witness=${witness} />`)}</ul>
-    ${value.orders.length > 0 && html`<h2>Standing orders</h2><ul>${value.orders.map(order => html`<li><span class="name">${order.server}</span> ${order.stage}: ${order.text}</li>`)}</ul>`}`
+    ${value.orders.length > 0 && html`<h2>Pending fences and rejoins</h2><ul>${value.orders.map(order => html`<li><span class="name">${order.server}</span> ${order.stage}: ${order.text}</li>`)}</ul>`}`
 }

@@ -1,4 +1,4 @@
-// `/` and a few letters: a cluster, or a verb of the command line.
+// The command palette, opened with `/`. It jumps to a cluster or runs a subcommand in the syntax of the CLI.
 
 import { read } from './api.js'
 import { html, useEffect, useRef, useState } from './preact.js'
@@ -15,7 +15,7 @@ const MOST = 12
 /** @param {string} [text] */
 export const openPalette = (text = '') => typed.set(text)
 
-/** Names to complete: all clusters, and the servers of the one in view. */
+/** Returns the names to complete: all clusters, and the servers of the cluster being viewed. */
 async function names() {
   const [view, cluster] = location.hash.replace(/^#\/?/, '').split('/').map(decodeURIComponent)
   const clusters = read('Topology', 'ListClusters').then(({ value }) => value.clusters.map(nameOf), () => [])
@@ -79,7 +79,7 @@ function Open({ text }) {
 
   return html`<dialog ref=${frame} class="palette" aria-label="Command" onClose=${() => typed.set(undefined)} onClick=${(/** @type {Event} */ event) => event.target === frame.current && frame.current?.close()}>
     <input autofocus role="combobox" aria-expanded="true" aria-controls="offers" aria-activedescendant=${found.length ? `offer-${chosen}` : undefined} aria-label="Cluster or command"
-      placeholder="A cluster, or a command: switchover orders --to db2" autocomplete="off" spellcheck=${false} value=${text} onKeyDown=${key}
+      placeholder="Cluster or command, e.g. switchover CLUSTER --to SERVER" autocomplete="off" spellcheck=${false} value=${text} onKeyDown=${key}
       onInput=${(/** @type {any} */ event) => { setAt(0); typed.set(event.target.value) }} />
     <ul id="offers" role="listbox" aria-label="Commands">
       ${found.map((offer, index) => html`<li id=${`offer-${index}`} role="option" aria-selected=${index === chosen} onClick=${() => take(offer)}>

@@ -1,4 +1,4 @@
-// What would happen, before it happens: who, by which steps, at what price, or why not.
+// Shows the result of a dry run: the new primary, the steps, any data loss, or the reason for a refusal.
 
 import { Advice } from './guide.js'
 import { html } from './preact.js'
@@ -28,9 +28,9 @@ export function Steps({ steps }) {
   </ol>`
 }
 
-/** What is done to whom, to arrange servers as wished. @param {{ operation: Operation }} props */
+/** Lists the jobs of a topology operation. @param {{ operation: Operation }} props */
 export const Jobs = ({ operation: { jobs, notes } }) => html`
-  ${!jobs.length && html`<p class="quiet">It is so already.</p>`}
+  ${!jobs.length && html`<p class="quiet">No changes are needed.</p>`}
   <ol class="stages">${jobs.map(job => html`<li><span class="name">${job.server}</span> ${job.text}</li>`)}</ol>
   ${notes.length > 0 && html`<ul class="warnings">${notes.map(text => html`<li>${text}</li>`)}</ul>`}`
 
@@ -41,10 +41,10 @@ export function PlanView({ plan }) {
     ${plan.blocked_by.map((/** @type {Refusal} */ refusal) => html`<${Refused} refusal=${refusal} />`)}
     ${plan.new_primary
       ? html`<p class="exchange"><span class="name">${plan.old_primary}</span> <span aria-label="is replaced by">→</span> <span class="name">${plan.new_primary}</span></p>`
-      : !blocked && html`<p>Nobody could become the primary.</p>`}
-    <p class=${plan.lost ? 'loss' : 'quiet'}>${plan.lost ? html`<strong>Would be lost:</strong> <code>${plan.lost}</code>` : 'Nothing would be lost, as far as is known now.'}</p>
+      : !blocked && html`<p>No replica can be promoted.</p>`}
+    <p class=${plan.lost ? 'loss' : 'quiet'}>${plan.lost ? html`<strong>Transactions that would be lost:</strong> <code>${plan.lost}</code>` : 'No data loss is expected.'}</p>
     ${plan.warnings.length > 0 && html`<ul class="warnings">${plan.warnings.map(text => html`<li>${text}</li>`)}</ul>`}
-    ${plan.considered.length > 0 && html`<details><summary>Why this one (${plan.considered.length} considered)</summary><${Candidates} considered=${plan.considered} /></details>`}
+    ${plan.considered.length > 0 && html`<details><summary>Candidates (${plan.considered.length} considered)</summary><${Candidates} considered=${plan.considered} /></details>`}
     ${plan.steps.length > 0 && html`<details open=${!blocked}><summary>Steps (${plan.steps.length})</summary><${Steps} steps=${plan.steps} /></details>`}
   </div>`
 }

@@ -1,4 +1,4 @@
-// Settings that are the same on all nodes, their defaults, and who changed them when.
+// The policy view: the settings shared by all nodes, their defaults and their change history.
 
 import { ask } from './dialog.js'
 import { Lines } from './happened.js'
@@ -14,10 +14,10 @@ export function Policy() {
   if (!value) return html`<p class="quiet">${error?.message ?? 'Looking …'}</p>`
   const shown = value.settings.filter(setting => setting.key.includes(search.toLowerCase().replaceAll(' ', '_')) && (!changed || setting.value !== setting.default_value))
   return html`
-    <header class="title"><h1>Policy</h1><p class="quiet">The same on all nodes. Version ${value.version}.</p></header>
+    <header class="title"><h1>Policy</h1><p class="quiet">These settings apply to all nodes. Version ${value.version}.</p></header>
     <div class="tools">
       <input type="search" class="filter" placeholder="Filter" aria-label="Filter the settings" value=${search} onInput=${(/** @type {any} */ event) => setSearch(event.target.value)} />
-      <label class="check"><input type="checkbox" checked=${changed} onChange=${(/** @type {any} */ event) => setChanged(event.target.checked)} /> only what was changed</label>
+      <label class="check"><input type="checkbox" checked=${changed} onChange=${(/** @type {any} */ event) => setChanged(event.target.checked)} /> Only non-default values</label>
     </div>
     <table class="settings">
       <thead><tr><th>Setting</th><th>Value</th><th>Default</th><th><span class="unseen">Change</span></th></tr></thead>
@@ -26,5 +26,5 @@ export function Policy() {
         <td><button aria-label=${`Change ${setting.key}`} onClick=${() => ask(operations.policy({ version: value.version, settings: [setting] }))}>Change</button></td>
       </tr>`)}</tbody>
     </table>
-    <section><h2>Who changed what</h2><${Lines} events=${(history?.events ?? []).toReversed()} /></section>`
+    <section><h2>Change history</h2><${Lines} events=${(history?.events ?? []).toReversed()} /></section>`
 }

@@ -1,4 +1,4 @@
-// Keeps what a view shows true: reads again when an event says that it may have changed, and now and then.
+// Keeps the data of a view current, by fetching it periodically and whenever an event may have changed it.
 
 import { read, Unreachable } from './api.js'
 import { answeredStale, listen, live, lost } from './live.js'
@@ -6,18 +6,18 @@ import { useLayoutEffect, useRef, useState } from './preact.js'
 
 /** @import { Services, Event as Happened } from 'api' */
 
-/** A burst of events is one reading. */
+/** Events within this interval trigger a single fetch. */
 const GATHER_MS = 15
 
 /** @typedef {Record<string, string | number | boolean>} Fields */
 /** @param {string} service @param {string} method @param {Fields} fields */
 const name = (service, method, fields) => `${service}/${method}?${JSON.stringify(fields)}`
 
-/** Answers that came before anything was rendered; each is taken once. @type {Map<string, any>} */
+/** Responses fetched before the first render. Each is used once. @type {Map<string, any>} */
 const early = new Map()
 
 /**
- * Reads what a view will ask for, so that its first rendering is whole. Who does not answer says so to the view.
+ * Fetches data that a view will need, so that its first render is complete. Errors are ignored here: the view fetches again and shows them.
  * @template {keyof Services} S
  * @param {S} service @param {keyof Services[S] & string} method @param {Fields} [fields]
  */
@@ -28,7 +28,7 @@ export const readAhead = (service, method, fields = {}) =>
  * @template {keyof Services} S
  * @template {keyof Services[S] & string} M
  * @param {S} service @param {M} method @param {Fields} fields
- * @param {{ every?: number, on?: (event: Happened) => boolean }} [when] `every`: milliseconds between readings; `on`: which events call for one.
+ * @param {{ every?: number, on?: (event: Happened) => boolean }} [when] `every` is the polling interval in milliseconds; `on` selects the events that trigger a fetch.
  * @returns {{ value?: Services[S][M] extends [any, infer Answer] ? Answer : never, error?: Error }}
  */
 export function useRead(service, method, fields, when = {}) {
@@ -37,7 +37,7 @@ export function useRead(service, method, fields, when = {}) {
   const wish = useRef(when)
   wish.current = when
 
-  // Before the browser paints that there is nothing yet.
+  // A layout effect starts the request before the browser paints the loading message.
   useLayoutEffect(() => {
     let over = false, running = false, wanted = false
     /** @type {number | undefined} */
@@ -64,7 +64,7 @@ export function useRead(service, method, fields, when = {}) {
       } finally {
         running = false
       }
-      // What is costly to answer is asked for less often.
+      // Slow requests are polled less often.
       const every = wish.current.every
       if (wanted) next(GATHER_MS)
       else if (every) next(Math.max(every, 10 * (performance.now() - began)))
@@ -74,7 +74,7 @@ export function useRead(service, method, fields, when = {}) {
     const stop = listen(event => {
       if (event ? wish.current.on?.(event) : live.state === 'live') next(GATHER_MS)
     })
-    // What came early is read again when the stream of events begins.
+    // Prefetched data is refreshed when the event stream connects.
     if (!early.delete(asked)) run()
     return () => {
       over = true
