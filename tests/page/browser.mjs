@@ -1,4 +1,4 @@
-// The real Chromium, as a person has it: what it is shown, what it must never say, and pictures of what it saw.
+// Helpers that drive a real Chromium: opening tabs, collecting errors, screenshots and accessibility checks.
 import { mkdirSync, readFileSync } from 'node:fs'
 import { chromium } from 'playwright-core'
 
@@ -9,7 +9,7 @@ const axe = readFileSync(new URL('node_modules/axe-core/axe.min.js', import.meta
 export const launch = () => chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox'] })
 
 /**
- * A tab that fails the test where the page raised an error, broke its security policy or asked another host.
+ * Opens a tab. Its `errors` collect uncaught exceptions, Content-Security-Policy violations and requests to other hosts.
  * @param {import('playwright-core').Browser} browser @param {string} url @param {{ phone?: boolean, dark?: boolean }} [how]
  */
 export async function visit(browser, url, { phone = false, dark = false } = {}) {
@@ -18,15 +18,15 @@ export async function visit(browser, url, { phone = false, dark = false } = {}) 
   /** @type {string[]} */
   const wrong = []
   page.on('pageerror', error => wrong.push(error.stack ?? error.message))
-  // A refusal and a node that is gone are told by the browser, too.
+  // The browser also logs HTTP errors and unreachable nodes, which the tests cause on purpose.
   page.on('console', said => said.type() === 'error' && !said.text().startsWith('Failed to load resource') && wrong.push(said.text()))
-  page.on('request', asked => asked.url().startsWith(new URL(url).origin) || wrong.push(`asked ${asked.url()}`))
+  page.on('request', asked => asked.url().startsWith(new URL(url).origin) || wrong.push(`unexpected request to ${asked.url()}`))
   await page.goto(url)
   return Object.assign(page, { wrong })
 }
 
 /**
- * What the page itself works, in milliseconds of a processor: the same on a busy machine. Gives the sum since the last call.
+ * Returns a function that reports the tab's CPU time in milliseconds since its last call. CPU time does not depend on machine load.
  * @param {import('playwright-core').Page} page
  */
 export async function toil(page) {
@@ -51,11 +51,12 @@ export async function picture(page, name) {
 }
 
 /**
- * What hinders people who do not see, or see little: rules of WCAG 2.2 AA that are broken.
- * @param {import('playwright-core').Page} page @param {string[]} [rules] Only these.
+ * Returns the accessibility violations (WCAG 2.2 AA) that axe finds.
+ * @param {import('playwright-core').Page} page @param {string[]} [rules] The rules to check; all by default.
  */
 export async function hindrances(page, rules) {
-  // The page's own policy forbids a script from outside; a debugger's is none.
+  // The Content-Security-Policy forbids external scripts, but does not apply to code that the debugger
+  // evaluates.
   if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(axe)
   const { violations } = await page.evaluate(runOnly => /** @type {any} */ (window).axe.run({ resultTypes: ['violations'], ...runOnly && { runOnly } }), rules)
   return violations.map((/** @type {any} */ rule) => `${rule.impact} ${rule.id}: ${rule.nodes.map((/** @type {any} */ node) => `${node.target} ${node.failureSummary}`).join('; ')}`)

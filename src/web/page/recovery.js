@@ -1,4 +1,4 @@
-// Recoveries: the list, and one of them as a story from the first suspicion to the acknowledgement.
+// The list of recoveries, and the timeline of one recovery from detection to acknowledgement.
 
 import { ask } from './dialog.js'
 import { operations } from './operations.js'
@@ -22,7 +22,7 @@ export function Recoveries() {
     <header class="title"><h1>Recoveries</h1>
       ${open.length > 1 && html`<p class="actions"><button onClick=${() => ask(operations.acknowledge({ all: true }))}>Acknowledge all ${open.length}</button></p>`}
     </header>
-    ${!value.recoveries.length && html`<p class="quiet">Nothing was ever repaired or switched over.</p>`}
+    ${!value.recoveries.length && html`<p class="quiet">No failovers or switchovers yet.</p>`}
     <div class="events">${value.recoveries.map(record => html`<div key=${record.id} class="row event ${tone(record)}">
       <time datetime=${new Date(record.started_unix_ms).toISOString()}>${moment(record.started_unix_ms)}</time>
       <span class="name"><a href=${to('cluster', nameOf(record))}>${nameOf(record)}</a></span>
@@ -39,12 +39,12 @@ export const Said = ({ witness }) => html`<li class=${witness.finding === 'healt
   ${witness.replicas.length > 0 && html`<span class="quiet"> (${witness.replicas.map(({ address, sign }) => `${address} ${sign}`).join(', ')})</span>`}
 </li>`
 
-/** Bars on one scale: what ran side by side is seen side by side. @param {{ steps: StepRecord[] }} props */
+/** Shows the steps as a Gantt chart, so that parallel steps are visible. @param {{ steps: StepRecord[] }} props */
 function Steps({ steps }) {
   const whole = Math.max(1, ...steps.map(step => step.at_ms + step.took_ms))
   const share = (/** @type {number} */ ms) => `${100 * ms / whole}%`
   return html`<table class="steps">
-    <thead><tr><th>After</th><th>Step</th><th>Server</th><th>Took</th><th class="wide">${span(whole)}</th><th>Outcome</th></tr></thead>
+    <thead><tr><th>Start</th><th>Step</th><th>Server</th><th>Duration</th><th class="wide">${span(whole)}</th><th>Outcome</th></tr></thead>
     <tbody>${steps.map(step => {
       const [word] = step.outcome.split(':')
       return html`<tr class=${word === 'done' ? '' : word === 'unknown' ? 'look' : 'bad'}>
@@ -67,14 +67,14 @@ export function Recovery({ id }) {
       <p>${planned ? 'Switchover' : record.kind === 'KIND_FORCED' ? 'Forced failover' : 'Failover'} ${record.id} of ${name}, ${moment(record.started_unix_ms)}, ${ago(record.started_unix_ms)}</p></section>
     ${awaits(record) && html`<p class="actions"><button class="main" onClick=${() => ask(operations.acknowledge({ recovery: record.id }))}>Acknowledge</button></p>`}
     <ol class="story">
-      ${record.requested_by && html`<li><h2>Asked for by ${record.requested_by}</h2>${record.waived.length > 0 && html`<p>Although: ${record.waived.map(plain).join(', ')}</p>`}</li>`}
-      ${record.evidence.length > 0 && html`<li><h2>Who saw what</h2><ul>${record.evidence.map(witness => html`<${Said} witness=${witness} />`)}</ul></li>`}
-      <li><h2>${record.new_primary ? html`Decided for <span class="name">${record.new_primary}</span>` : 'Nobody was chosen'}</h2><${Candidates} considered=${record.considered} /></li>
-      <li><h2>Steps</h2>${record.steps.length ? html`<${Steps} steps=${record.steps} />` : html`<p class="quiet">None is recorded.</p>`}</li>
-      <li><h2>${record.lost ? 'Writes were lost' : 'No write is known to be lost'}</h2>
+      ${record.requested_by && html`<li><h2>Requested by ${record.requested_by}</h2>${record.waived.length > 0 && html`<p>Waived checks: ${record.waived.map(plain).join(', ')}</p>`}</li>`}
+      ${record.evidence.length > 0 && html`<li><h2>Node verdicts</h2><ul>${record.evidence.map(witness => html`<${Said} witness=${witness} />`)}</ul></li>`}
+      <li><h2>${record.new_primary ? html`Chosen candidate: <span class="name">${record.new_primary}</span>` : 'No candidate was chosen'}</h2><${Candidates} considered=${record.considered} /></li>
+      <li><h2>Steps</h2>${record.steps.length ? html`<${Steps} steps=${record.steps} />` : html`<p class="quiet">No steps were recorded.</p>`}</li>
+      <li><h2>${record.lost ? 'Writes were lost' : 'No known data loss'}</h2>
         ${record.lost && html`<p class="loss"><code>${record.lost}</code></p>`}
         ${record.unprotected && html`<p class="loss">${record.unprotected}</p>`}
-        ${record.left_behind.length > 0 && html`<p>Left behind:</p><ul>${record.left_behind.map(({ address, why }) => html`<li><span class="name">${address}</span> ${why}</li>`)}</ul>`}</li>
+        ${record.left_behind.length > 0 && html`<p>Servers that were not moved to the new primary:</p><ul>${record.left_behind.map(({ address, why }) => html`<li><span class="name">${address}</span> ${why}</li>`)}</ul>`}</li>
       ${record.state !== 'RECOVERY_STATE_RUNNING' && html`<li><h2>${plain(record.state)} after ${span(record.took_ms)}</h2><p>${record.reason}</p></li>`}
       ${record.acknowledged && html`<li><h2>Acknowledged by ${record.acknowledged.by}</h2><p>${record.acknowledged.comment}</p></li>`}
     </ol>`

@@ -1,4 +1,5 @@
-// Addresses of the page's views. They stand behind the `#`, so that any prefix of a proxy in front of the node works.
+// Routes of the views. They are in the URL fragment, so the web UI works under any path prefix of a reverse
+// proxy.
 
 import { useEffect, useState } from './preact.js'
 
@@ -16,7 +17,7 @@ const here = () => location.hash.replace(/^#\/?/, '').split('/').map(part => {
   }
 })
 
-/** The parts of the present address; [''] at home. */
+/** Returns the segments of the current route; the overview is `['']`. */
 export function useRoute() {
   const [parts, set] = useState(here)
   useEffect(() => {

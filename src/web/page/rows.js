@@ -1,5 +1,5 @@
-// A long list of rows of equal height, of which only those in sight are in the document. Trees are such lists with a depth.
-// A row that changes its place is seen going there.
+// A virtualized list: rows have equal height, and only those near the viewport are in the DOM. The tree uses
+// it too. A row that changes its position is animated.
 
 import { html, useEffect, useLayoutEffect, useRef, useState } from './preact.js'
 
@@ -14,7 +14,7 @@ const calm = matchMedia('(prefers-reduced-motion: reduce)')
 /**
  * @template {{ key: string }} Item
  * @param {{ items: Item[], row: (item: Item, index: number) => VNode, keep?: string, attributes?: object }} props
- *   `row` gives an element that takes the class `row`; `keep` is the key of one that stays rendered out of sight.
+ *   `row` returns an element with the class `row`. `keep` is the key of a row that stays rendered outside the viewport.
  */
 export function Rows({ items, row, keep, attributes = {} }) {
   const list = useRef(/** @type {HTMLElement | null} */ (null))
@@ -27,7 +27,7 @@ export function Rows({ items, row, keep, attributes = {} }) {
       if (!element) return
       const height = parseFloat(getComputedStyle(element).getPropertyValue('--row')) || 44
       const above = Math.max(0, -element.getBoundingClientRect().top)
-      // In steps, so that most scrolling renders nothing.
+      // Round down to a multiple, so that most scroll events cause no render.
       const first = Math.floor(above / height / BEYOND) * BEYOND
       const count = Math.ceil(innerHeight / height) + BEYOND
       look(last => last.first === first && last.count === count && last.height === height ? last : { first, count, height })
@@ -52,7 +52,7 @@ export function Rows({ items, row, keep, attributes = {} }) {
       const key = element.dataset.key ?? ''
       const was = before.get(key), is = places.current.get(key) ?? 0
       if (was === is) continue
-      // From far away it comes from the edge of the window.
+      // A row that moves a long way slides in from the edge of the window.
       const away = Math.max(-count, Math.min(count, (was ?? is) - is)) * height
       element.animate(was === undefined ? [{ opacity: 0 }, {}] : [{ translate: `0 ${away}px` }, { translate: '0 0' }], MOVE)
     }
@@ -64,7 +64,7 @@ export function Rows({ items, row, keep, attributes = {} }) {
   </div>`
 }
 
-/** Brings a row into sight, whether or not it is rendered. @param {HTMLElement | null} list @param {number} index */
+/** Scrolls a row into view, whether or not it is rendered. @param {HTMLElement | null} list @param {number} index */
 export function reveal(list, index) {
   if (!list) return
   const height = parseFloat(getComputedStyle(list).getPropertyValue('--row')) || 44

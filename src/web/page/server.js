@@ -1,4 +1,4 @@
-// One server: what is known of it, what happened to it, what can be done with it.
+// The server view: its properties, its recent events and the available actions.
 
 import { Trouble } from './cluster.js'
 import { ask } from './dialog.js'
@@ -13,34 +13,34 @@ import { nameOf, plain, span } from './words.js'
 
 /** @import { Member } from 'api' */
 
-/** Unread values are left out: they are not false, nor zero. @param {Member} member @returns {[string, string | number | undefined][]} */
+/** Returns the properties to show. An unknown value is `undefined`, never false or zero. @param {Member} member @returns {[string, string | number | undefined][]} */
 function facts(member) {
   const live = member.live
   const yes = (/** @type {boolean | undefined} */ value) => value === undefined ? undefined : value ? 'yes' : 'no'
   return [
     ['Role', plain(member.role)],
     ['Replicates from', member.source],
-    ['Behind its source', lag(member)],
-    ['Lag is measured by', live?.lag_by && [live.lag_by === 'server' ? 'the server itself' : live.lag_by, live.lag_by_why].filter(Boolean).join(': ')],
-    ['Clients can write', yes(live?.writable)],
-    ['Receiver', live && [live.receiver, live.receiver_error].filter(Boolean).join(': ')],
-    ['Applier', live?.applier_running === undefined ? undefined : live.applier_running ? 'running' : `stopped${live.applier_error && `: ${live.applier_error}`}`],
+    ['Replication lag', lag(member)],
+    ['Lag measured by', live?.lag_by && [live.lag_by === 'server' ? 'the server itself' : live.lag_by, live.lag_by_why].filter(Boolean).join(': ')],
+    ['Writable', yes(live?.writable)],
+    ['IO thread', live && [live.receiver, live.receiver_error].filter(Boolean).join(': ')],
+    ['SQL thread', live?.applier_running === undefined ? undefined : live.applier_running ? 'running' : `stopped${live.applier_error && `: ${live.applier_error}`}`],
     ['State', member.state === 'MEMBER_STATE_NORMAL' ? undefined : `${plain(member.state)}: ${member.state_text}`],
-    ['Standing order', member.standing_order],
+    ['Pending fence or rejoin', member.standing_order],
     ['Promotion rule', member.promotion_rule.replace('_', ' ')],
     ['Datacenter', member.datacenter],
     ['Version', member.version],
     ['Connections', live?.connections === undefined ? undefined : `${live.connections}${live.max_connections ? ` of ${live.max_connections}` : ''}`],
-    ['Binary log', live && (live.log_bin ? `${live.binlog_format}${live.log_replica_updates ? ', with what it replicates' : ''}` : 'off')],
+    ['Binary log', live && (live.log_bin ? `${live.binlog_format}${live.log_replica_updates ? ', logs replica updates' : ''}` : 'off')],
     ['Semi-sync', live && [live.semi_sync_source && 'as source', live.semi_sync_replica && 'as replica'].filter(Boolean).join(', ')],
     ['sync_binlog', live?.sync_binlog],
     ['flush_log_at_trx_commit', live?.flush_log_at_trx_commit],
-    ['Other readers of its log', live?.dump_clients.join(', ')],
-    ['Executed', live?.gtid_executed],
-    ['Its own writes', live?.gtid_ahead],
+    ['Other binlog clients', live?.dump_clients.join(', ')],
+    ['Executed GTIDs', live?.gtid_executed],
+    ['Errant GTIDs', live?.gtid_ahead],
     ['Server id', member.server_id],
     ['Identity', member.server],
-    ['Last look', member.last_attempt && `${member.last_attempt}${member.last_attempt_age_ms === undefined ? '' : `, ${span(member.last_attempt_age_ms)} ago`}`],
+    ['Last probe', member.last_attempt && `${member.last_attempt}${member.last_attempt_age_ms === undefined ? '' : `, ${span(member.last_attempt_age_ms)} ago`}`],
   ]
 }
 
@@ -51,7 +51,7 @@ export function Server({ cluster, address }) {
   if (!value) return html`<p class="quiet">${error?.message ?? 'Looking …'}</p>`
   const back = html`<p><a href=${to('cluster', nameOf(value))}>← ${nameOf(value)}</a></p>`
   const member = value.members.find(member => [member.address, member.server].includes(address))
-  if (!member) return html`${back}<h1>${address}</h1><p>It is no server of ${nameOf(value)} any more.</p>`
+  if (!member) return html`${back}<h1>${address}</h1><p>This server is not a member of ${nameOf(value)}.</p>`
 
   const server = member.address, replicas = value.members.filter(other => other.source_server === member.server).length
   const about = { cluster: value.cluster, name: nameOf(value) }
@@ -62,28 +62,28 @@ export function Server({ cluster, address }) {
       <p class="quiet">${plain(member.role)}${remarks(member).map(text => `, ${text}`)}</p>
       <p class="actions">
         ${member.role !== 'ROLE_PRIMARY' && html`
-          <button onClick=${() => ask(operations.switchover({ ...about, to: server }))}>Make it the primary</button>
+          <button onClick=${() => ask(operations.switchover({ ...about, to: server }))}>Promote to primary</button>
           <button onClick=${() => ask(operations.move({ ...about, servers: [server] }))}>Move below …</button>
           ${member.role === 'ROLE_DETACHED'
             ? html`<button onClick=${() => ask(operations.attach({ server }))}>Attach</button>`
             : html`<button onClick=${() => ask(operations.detach({ server }))}>Detach</button>`}`}
-        ${member.depth > 1 && html`<button onClick=${() => ask(operations.swap({ server }))}>Swap with its source</button>`}
-        ${replicas > 1 && html`<button onClick=${() => ask(operations.regroup({ server }))}>Regroup its replicas</button>`}
-        ${member.role === 'ROLE_INTERMEDIATE' && html`<button onClick=${() => ask(operations.clear({ server }))}>Move its replicas away</button>`}
+        ${member.depth > 1 && html`<button onClick=${() => ask(operations.swap({ server }))}>Swap with source</button>`}
+        ${replicas > 1 && html`<button onClick=${() => ask(operations.regroup({ server }))}>Regroup replicas</button>`}
+        ${member.role === 'ROLE_INTERMEDIATE' && html`<button onClick=${() => ask(operations.clear({ server }))}>Move replicas away</button>`}
         ${member.downtime
-          ? html`<button onClick=${() => ask(operations.return({ servers: [server] }))}>Take it back</button>`
-          : html`<button onClick=${() => ask(operations.drain({ servers: [server] }))}>Take it out</button>`}
-        ${changed && html`<button onClick=${() => ask(operations.confirm({ server }))}>Confirm it</button>`}
+          ? html`<button onClick=${() => ask(operations.return({ servers: [server] }))}>Return to service</button>`
+          : html`<button onClick=${() => ask(operations.drain({ servers: [server] }))}>Drain</button>`}
+        ${changed && html`<button onClick=${() => ask(operations.confirm({ server }))}>Confirm</button>`}
         ${member.downtime
           ? html`<button onClick=${() => ask(operations.downtimeEnd({ server }))}>End downtime</button>`
           : html`<button onClick=${() => ask(operations.downtime({ server }))}>Downtime</button>`}
         <button onClick=${() => ask(operations.rule({ server, rule: member.promotion_rule }))}>Promotion rule</button>
-        ${member.role !== 'ROLE_PRIMARY' && html`<button onClick=${() => ask(operations.forget({ ...about, server }))}>Forget it</button>`}
+        ${member.role !== 'ROLE_PRIMARY' && html`<button onClick=${() => ask(operations.forget({ ...about, server }))}>Forget</button>`}
       </p>
     </header>
     ${member.downtime && html`<article class="card note"><p><strong>In downtime for another ${span(member.downtime.left_ms)}.</strong> ${member.downtime.by}: ${member.downtime.why}</p></article>`}
     ${value.problems.filter(problem => problem.server === server).map(problem => html`<${Trouble} problem=${problem} />`)}
-    ${member.live && !member.live.fresh && html`<p class="card look">It does not answer now. What follows is ${span(member.live.age_ms)} old.</p>`}
+    ${member.live && !member.live.fresh && html`<p class="card look">This server is not responding. The data below is ${span(member.live.age_ms)} old.</p>`}
     <dl class="facts">${facts(member).filter(([, fact]) => fact !== undefined && fact !== '').map(([name, fact]) => html`<div><dt>${name}</dt><dd>${fact}</dd></div>`)}</dl>
-    <section><h2>What happened to it</h2><${Lines} events=${events.filter(event => event.server === server || event.text.includes(server)).slice(-30).reverse()} /></section>`
+    <section><h2>Recent events</h2><${Lines} events=${events.filter(event => event.server === server || event.text.includes(server)).slice(-30).reverse()} /></section>`
 }

@@ -1,4 +1,4 @@
-// A value that several parts of the page share.
+// An observable value that several components share.
 
 import { useEffect, useState } from './preact.js'
 
@@ -13,7 +13,7 @@ export function store(value) {
       value = next
       listeners.forEach(listener => listener(next))
     },
-    /** The value, and a rendering whenever it changes. */
+    /** Returns the value, and re-renders the component when it changes. */
     use() {
       const [shown, show] = useState(value)
       useEffect(() => {

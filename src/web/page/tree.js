@@ -1,4 +1,4 @@
-// The servers of a cluster as a living tree: who replicates from whom, how well, and by mouse or keyboard what to do about it.
+// The live replication tree of a cluster, with selection, drag and drop, and keyboard navigation.
 
 import { draggable } from './drag.js'
 import { html, useRef, useState } from './preact.js'
@@ -8,14 +8,14 @@ import { span } from './words.js'
 /** @import { Member } from 'api' */
 /** @typedef {{ key: string, member: Member, guides: boolean[], level: number, position: number, siblings: number }} Branch */
 
-/** Colours are given out by the order of the names, so that they stay. @param {Member[]} members */
+/** Returns the colour class of each datacenter. Colours are assigned in name order, so that they are stable. @param {Member[]} members */
 export function colours(members) {
   const names = [...new Set(members.map(member => member.datacenter).filter(Boolean))].sort()
   return new Map(names.map((name, index) => [name, `dc${index % 8}`]))
 }
 
 /**
- * Members come depth first. A guide is a line from an elder that goes on below this row.
+ * Lays out members that are in depth-first order. `guides` says, for each level, whether its connector line continues below the row.
  * @param {Member[]} members @returns {Branch[]}
  */
 export function branches(members) {
@@ -34,21 +34,21 @@ export function branches(members) {
   })
 }
 
-/** What is wrong with a server, or notable; empty where all is as it should be. @param {Member} member */
+/** Returns short notes on what is wrong or unusual about a server; none if it is healthy. @param {Member} member */
 export function remarks(member) {
-  // What it was when it last answered says nothing of now.
+  // Ignore stale probe data, which says nothing about the current state.
   const live = member.live?.fresh ? member.live : undefined, said = []
   if (member.state === 'MEMBER_STATE_QUARANTINED') said.push('quarantined')
   if (member.state === 'MEMBER_STATE_CHANGED') said.push('identity changed')
   if (member.state === 'MEMBER_STATE_REPLACED') said.push('replaced')
-  if (member.fence_unknown) said.push('fence unknown')
+  if (member.fence_unknown) said.push('fence unconfirmed')
   else if (member.standing_order) said.push(member.standing_order)
-  if (member.status === 'invalid') said.push('no answer')
-  if (member.status === 'unchecked') said.push('never answered')
+  if (member.status === 'invalid') said.push('unreachable')
+  if (member.status === 'unchecked') said.push('never reached')
   if (member.status === 'nonreplicating') said.push('not replicating')
-  if (live?.gtid_ahead) said.push('has writes of its own')
+  if (live?.gtid_ahead) said.push('errant transactions')
   if (member.role === 'ROLE_PRIMARY' && live && !live.writable) said.push('read-only')
-  if (member.role !== 'ROLE_PRIMARY' && live?.writable) said.push('takes writes')
+  if (member.role !== 'ROLE_PRIMARY' && live?.writable) said.push('writable')
   if (member.downtime) said.push('downtime')
   return said
 }
@@ -64,7 +64,7 @@ const level = member =>
   member.status === 'invalid' || member.status === 'unchecked' || member.state === 'MEMBER_STATE_QUARANTINED' || member.fence_unknown ? 'bad'
     : member.status !== 'ok' || remarks(member).length ? 'look' : 'good'
 
-const ROLES = { ROLE_PRIMARY: 'primary', ROLE_REPLICA: 'replica', ROLE_INTERMEDIATE: 'replica with replicas', ROLE_DETACHED: 'detached', ROLE_UNSPECIFIED: '' }
+const ROLES = { ROLE_PRIMARY: 'primary', ROLE_REPLICA: 'replica', ROLE_INTERMEDIATE: 'intermediate source', ROLE_DETACHED: 'detached', ROLE_UNSPECIFIED: '' }
 
 /** @param {{ branch: Branch, colour?: string, id: string, active: boolean, selected: boolean }} props */
 function Server({ branch, colour, id, active, selected }) {
@@ -79,7 +79,7 @@ function Server({ branch, colour, id, active, selected }) {
     <span class="name">${member.address}</span>
     <span class="role">${role}</span>
     <span class="said">${said.join(', ')}</span>
-    <span class="lag" title="behind its source">${lag(member)}</span>
+    <span class="lag" title="Replication lag">${lag(member)}</span>
     <span class="where">${member.datacenter}</span>
     <span class="version">${member.version.replace(/-.*/, '')}</span>
   </div>`
@@ -153,7 +153,7 @@ export function Tree({ members, label, open, move, promote, choose, chosen }) {
   })
 
   return html`<div ref=${frame} class="tree" onKeyDown=${key} onClick=${click} onPointerDown=${drag}>
-    <div class="drop" data-server="primary" aria-hidden="true">Drop here to make it the primary</div>
+    <div class="drop" data-server="primary" aria-hidden="true">Drop here to promote to primary</div>
     <${Rows} items=${items} keep=${items[at]?.key} attributes=${{
       role: 'tree', tabIndex: 0, 'aria-label': label, 'aria-multiselectable': 'true', 'aria-activedescendant': items.length ? `server-${items[at].key}` : undefined,
     }} row=${(/** @type {Branch} */ branch) => html`<${Server} branch=${branch} id=${`server-${branch.key}`} colour=${colour.get(branch.member.datacenter)}

@@ -1,4 +1,5 @@
-// The command line's verbs, as the palette takes them: what shows opens a view, what changes opens its question.
+// The CLI subcommands that the command palette accepts. Read-only commands open a view; the others open a
+// dialog.
 
 import { ask } from './dialog.js'
 import { operations } from './operations.js'
@@ -15,35 +16,35 @@ const goes = href => (/** @type {Said} */ said) => go(href(said))
 
 /** @type {Verb[]} */
 export const verbs = [
-  { name: 'clusters', form: '', about: 'all clusters', run: goes(() => to('')) },
-  { name: 'topology', takes: 'cluster', form: 'CLUSTER', about: 'one cluster as a tree', run: goes(({ words: [cluster] }) => to('cluster', cluster)) },
-  { name: 'plan', takes: 'cluster', form: 'CLUSTER', about: 'what would happen if its primary died now', run: goes(({ words: [cluster] }) => to('plan', cluster)) },
-  { name: 'explain', takes: 'cluster', form: 'CLUSTER', about: 'who saw what, and what stands against a recovery', run: goes(({ words: [cluster] }) => to('plan', cluster)) },
-  { name: 'recoveries', form: '', about: 'recoveries and switchovers, newest first', run: goes(() => to('recoveries')) },
-  { name: 'recovery', form: 'ID', about: 'one recovery whole', run: goes(({ words: [id] }) => to('recovery', id)) },
-  { name: 'events', form: '[WORDS]', about: 'what happened', run: goes(({ words }) => to('audit', words.join(' '))) },
-  { name: 'switchover', takes: 'cluster', form: 'CLUSTER [--to SERVER] [--kill-writers]', about: 'change a healthy primary', run: asks('switchover', ({ words: [cluster] }) => ({ cluster })) },
-  { name: 'failover', takes: 'cluster', form: 'CLUSTER [--to SERVER] [--waive RULE]', about: 'replace a dead primary by force', run: asks('failover', ({ words: [cluster], options }) => ({ cluster, waive: [options.waive ?? []].flat() })) },
-  { name: 'move', takes: 'server', form: 'SERVER ... --below SERVER', about: 'change whom servers replicate from', run: asks('move', ({ words: servers }) => ({ servers, cluster: servers[0] })) },
-  { name: 'swap', takes: 'server', form: 'SERVER', about: 'let a server and its source change places', run: asks('swap', ({ words: [server] }) => ({ server })) },
-  { name: 'regroup', takes: 'server', form: 'SERVER', about: 'put the best replica of a server above its others', run: asks('regroup', ({ words: [server] }) => ({ server })) },
-  { name: 'drain', takes: 'server', form: 'SERVER ... [--for 1h] [--why TEXT]', about: 'take servers out for work', run: asks('drain', ({ words: servers }) => ({ servers })) },
-  { name: 'return', takes: 'server', form: 'SERVER ... | --datacenter DC', about: 'take them back', run: said => asks(said.options.datacenter ? 'refill' : 'return', ({ words: servers }) => ({ servers }))(said) },
-  { name: 'evacuate', form: '[--datacenter DC] [--for 1h] [--why TEXT]', about: 'take all servers of a datacenter out', run: asks('evacuate', () => ({})) },
-  { name: 'semi-sync', takes: 'cluster', form: 'on | off CLUSTER [--acks N]', about: 'let commits wait for replicas, or not', run: semiSync },
-  { name: 'detach', takes: 'server', form: 'SERVER', about: 'let a server replicate from nobody', run: asks('detach', ({ words: [server] }) => ({ server })) },
-  { name: 'attach', takes: 'server', form: 'SERVER', about: 'let it replicate again', run: asks('attach', ({ words: [server] }) => ({ server })) },
-  { name: 'ack', form: 'RECOVERY | --cluster CLUSTER | --all [--comment TEXT]', about: 'say that you have looked', run: asks('acknowledge', ({ words: [recovery] }) => recovery ? { recovery: Number(recovery) } : {}) },
-  { name: 'downtime', takes: 'server', form: 'SERVER [--for 1h] [--why TEXT] [--end]', about: 'no recovery on account of a server', run: said => asks(said.options.end ? 'downtimeEnd' : 'downtime', ({ words: [server] }) => ({ server }))(said) },
-  { name: 'maintenance', takes: 'cluster', form: 'CLUSTER [--for 1h] [--why TEXT] [--end]', about: 'no recovery of a cluster', run: said => asks(said.options.end ? 'maintenanceEnd' : 'maintenance', ({ words: [cluster] }) => ({ cluster }))(said) },
-  { name: 'recoveries-enabled', form: 'on | off [--cluster CLUSTER] [--why TEXT]', about: 'allow or forbid automatic recoveries', run: asks('recoveries', ({ words: [state] }) => ({ enabled: state !== 'off' })) },
+  { name: 'clusters', form: '', about: 'list all clusters', run: goes(() => to('')) },
+  { name: 'topology', takes: 'cluster', form: 'CLUSTER', about: 'show the replication tree of a cluster', run: goes(({ words: [cluster] }) => to('cluster', cluster)) },
+  { name: 'plan', takes: 'cluster', form: 'CLUSTER', about: 'show what would happen if the primary failed now', run: goes(({ words: [cluster] }) => to('plan', cluster)) },
+  { name: 'explain', takes: 'cluster', form: 'CLUSTER', about: 'show the node verdicts and what would prevent a recovery', run: goes(({ words: [cluster] }) => to('plan', cluster)) },
+  { name: 'recoveries', form: '', about: 'list failovers and switchovers', run: goes(() => to('recoveries')) },
+  { name: 'recovery', form: 'ID', about: 'show the details of a recovery', run: goes(({ words: [id] }) => to('recovery', id)) },
+  { name: 'events', form: '[WORDS]', about: 'search the audit log', run: goes(({ words }) => to('audit', words.join(' '))) },
+  { name: 'switchover', takes: 'cluster', form: 'CLUSTER [--to SERVER] [--kill-writers]', about: 'replace a healthy primary', run: asks('switchover', ({ words: [cluster] }) => ({ cluster })) },
+  { name: 'failover', takes: 'cluster', form: 'CLUSTER [--to SERVER] [--waive RULE]', about: 'force a failover of a dead primary', run: asks('failover', ({ words: [cluster], options }) => ({ cluster, waive: [options.waive ?? []].flat() })) },
+  { name: 'move', takes: 'server', form: 'SERVER ... --below SERVER', about: 'change the replication source of servers', run: asks('move', ({ words: servers }) => ({ servers, cluster: servers[0] })) },
+  { name: 'swap', takes: 'server', form: 'SERVER', about: 'swap a server with its source', run: asks('swap', ({ words: [server] }) => ({ server })) },
+  { name: 'regroup', takes: 'server', form: 'SERVER', about: 'make the best replica of a server the source of the others', run: asks('regroup', ({ words: [server] }) => ({ server })) },
+  { name: 'drain', takes: 'server', form: 'SERVER ... [--for 1h] [--why TEXT]', about: 'take servers out of service', run: asks('drain', ({ words: servers }) => ({ servers })) },
+  { name: 'return', takes: 'server', form: 'SERVER ... | --datacenter DC', about: 'return drained servers to service', run: said => asks(said.options.datacenter ? 'refill' : 'return', ({ words: servers }) => ({ servers }))(said) },
+  { name: 'evacuate', form: '[--datacenter DC] [--for 1h] [--why TEXT]', about: 'drain all servers of a datacenter', run: asks('evacuate', () => ({})) },
+  { name: 'semi-sync', takes: 'cluster', form: 'on | off CLUSTER [--acks N]', about: 'enable or disable semi-sync replication', run: semiSync },
+  { name: 'detach', takes: 'server', form: 'SERVER', about: 'detach a replica from its source', run: asks('detach', ({ words: [server] }) => ({ server })) },
+  { name: 'attach', takes: 'server', form: 'SERVER', about: 'resume replication of a detached replica', run: asks('attach', ({ words: [server] }) => ({ server })) },
+  { name: 'ack', form: 'RECOVERY | --cluster CLUSTER | --all [--comment TEXT]', about: 'acknowledge recoveries', run: asks('acknowledge', ({ words: [recovery] }) => recovery ? { recovery: Number(recovery) } : {}) },
+  { name: 'downtime', takes: 'server', form: 'SERVER [--for 1h] [--why TEXT] [--end]', about: 'ignore failures of a server for a while', run: said => asks(said.options.end ? 'downtimeEnd' : 'downtime', ({ words: [server] }) => ({ server }))(said) },
+  { name: 'maintenance', takes: 'cluster', form: 'CLUSTER [--for 1h] [--why TEXT] [--end]', about: 'suspend automatic recovery of a cluster', run: said => asks(said.options.end ? 'maintenanceEnd' : 'maintenance', ({ words: [cluster] }) => ({ cluster }))(said) },
+  { name: 'recoveries-enabled', form: 'on | off [--cluster CLUSTER] [--why TEXT]', about: 'enable or disable automatic recovery', run: asks('recoveries', ({ words: [state] }) => ({ enabled: state !== 'off' })) },
   { name: 'promotion-rule', takes: 'server', form: 'SERVER prefer | must-not | ... [--for 1h]', about: 'prefer or avoid a server as primary', run: asks('rule', ({ words: [server, rule] }) => ({ server, rule: rule?.replace('-', '_') })) },
   { name: 'confirm', takes: 'server', form: 'SERVER', about: 'confirm a changed or quarantined server', run: asks('confirm', ({ words: [server] }) => ({ server })) },
   { name: 'discover', form: 'ADDRESS [--alias NAME]', about: 'add a cluster', run: asks('discover', ({ words: [address] }) => ({ address })) },
   { name: 'alias', takes: 'cluster', form: 'CLUSTER NAME', about: 'name a cluster', run: asks('alias', ({ words: [cluster, alias] }) => ({ cluster, alias })) },
-  { name: 'forget', takes: 'cluster', form: 'CLUSTER | --server SERVER', about: 'watch something no more', run: asks('forget', ({ words: [cluster] }) => ({ cluster })) },
-  { name: 'policy', form: '[KEY=VALUE ...]', about: 'settings that are the same on all nodes', run: policy },
-  { name: 'nodes', form: '', about: 'the group of nodes', run: goes(() => to('nodes')) },
+  { name: 'forget', takes: 'cluster', form: 'CLUSTER | --server SERVER', about: 'stop monitoring a cluster or server', run: asks('forget', ({ words: [cluster] }) => ({ cluster })) },
+  { name: 'policy', form: '[KEY=VALUE ...]', about: 'show or change the policy', run: policy },
+  { name: 'nodes', form: '', about: 'show the nodes of the group', run: goes(() => to('nodes')) },
 ]
 
 /** @param {Said} said */
@@ -52,17 +53,17 @@ function semiSync({ words, options }) {
   ask(operations.semiSync({ cluster, acks: words.includes('off') ? '0' : options.acks ?? '1' }))
 }
 
-/** `policy`, `policy get`, `policy set lag_s=5`. @param {Said} said */
+/** Handles `policy`, `policy get` and `policy set KEY=VALUE`. @param {Said} said */
 function policy({ words }) {
   const settings = words.filter(word => word.includes('=')).map(word => ({ key: word.split('=')[0], value: word.slice(word.indexOf('=') + 1) }))
   if (settings.length) ask(operations.policy({ settings }))
   else go(to('policy'))
 }
 
-/** Options that stand alone; all others have a value. */
+/** Options that take no value. */
 const FLAGS = ['end', 'all', 'kill_writers', 'take_over']
 
-/** Words as a shell takes them apart, quotes and options included. @param {string} text @returns {{ verb: string } & Said} */
+/** Splits a command line into subcommand, arguments and options, with shell-style quoting. @param {string} text @returns {{ verb: string } & Said} */
 export function parse(text) {
   const parts = [...text.matchAll(/'([^']*)'?|"([^"]*)"?|([^\s'"]+(?:"[^"]*"|'[^']*')?)/g)].map(found => found[1] ?? found[2] ?? found[3].replace(/["']/g, ''))
   if (parts[0] === 'quorate') parts.shift()

@@ -1,6 +1,6 @@
-// Values in words a tired person reads at a glance.
+// Formatting and parsing of durations, times, counts and names.
 
-/** @param {number} ms A duration: 98 ms, 1.5 s, 12 min, 3 h, 2 d. */
+/** Formats a duration, for example 98 ms, 1.5 s, 12 min, 3 h or 2 d. @param {number} ms */
 export function span(ms) {
   if (ms < 1000) return `${Math.round(ms)} ms`
   const s = ms / 1000
@@ -17,7 +17,7 @@ export function ago(ms) {
   return passed < 2000 ? 'just now' : `${span(passed)} ago`
 }
 
-/** Made when one is needed: it takes a browser longer than all else of the first view, which shows no time. @param {Intl.DateTimeFormatOptions} options */
+/** Returns a formatter that is created on first use, because that is slow and the overview shows no times. @param {Intl.DateTimeFormatOptions} options */
 function format(options) {
   /** @type {Intl.DateTimeFormat | undefined} */
   let made
@@ -26,13 +26,13 @@ function format(options) {
 const clock = format({ hour: '2-digit', minute: '2-digit', second: '2-digit' })
 const day = format({ weekday: 'short', day: 'numeric', month: 'short' })
 
-/** @param {number} ms Unix milliseconds: the time, with the day where it is not today. */
+/** Formats a time, with the date unless it is today. @param {number} ms Unix milliseconds. */
 export function moment(ms) {
   const at = new Date(ms)
   return at.toDateString() === new Date().toDateString() ? clock(at) : `${day(at)} ${clock(at)}`
 }
 
-/** Milliseconds, as the command line takes them: 250ms, 90s, 30m, 2h, 1d. @param {string} text */
+/** Parses a duration such as 250ms, 90s, 30m, 2h or 1d, and returns milliseconds. @param {string} text */
 export function parseSpan(text) {
   const found = text.trim().match(/^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)$/)
   /** @type {Record<string, number>} */
@@ -40,13 +40,13 @@ export function parseSpan(text) {
   return found ? Math.round(Number(found[1]) * units[found[2]]) : undefined
 }
 
-/** KIND_SWITCHOVER: switchover. @param {string} name */
+/** Converts a protobuf enum name to a label: KIND_SWITCHOVER becomes "switchover". @param {string} name */
 export const plain = name => name.replace(/^(KIND|RECOVERY_STATE|PHASE|ROLE|MEMBER_STATE|NODE_ROLE|WAIVER)_/, '').toLowerCase().replaceAll('_', ' ')
 
 /** @param {number} count @param {string} noun @param {string} [many] */
 export const counted = (count, noun, many = `${noun}s`) => `${count} ${count === 1 ? noun : many}`
 
-/** @param {string[]} words */
+/** Joins names for a sentence, and abbreviates more than two. @param {string[]} words */
 export const listed = words => words.length < 3 ? words.join(' and ') : `${words.slice(0, 2).join(', ')} and ${words.length - 2} more`
 
 /** @param {{ alias: string, cluster: string }} cluster */
