@@ -1,4 +1,4 @@
-// A night with real nodes and real servers: what a person sees of a dying primary, and what the page does for them.
+// End-to-end tests of the web UI against real nodes and database servers, including a failover.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { after, before, test as scene } from 'node:test'
@@ -7,10 +7,11 @@ import { hindrances, launch, picture, visit } from './browser.mjs'
 const rig = new URL('../../target/debug/chaos', import.meta.url).pathname
 const flavor = process.env.FLAVOR ?? 'mariadb'
 
-/** Three nodes, a primary and three replicas, and who runs them. */
+/** Starts three nodes, a primary and three replicas, and returns their addresses and process ids. */
 async function stage() {
   const up = spawn(rig, ['up', '--flavor', flavor], { stdio: ['ignore', 'pipe', 'inherit'] })
-  // Killed for taking too long, it would leave its servers behind.
+  // Without this, the servers would keep running if the test process exits early, for example after a
+  // timeout.
   process.on('exit', () => up.kill('SIGINT'))
   let said = ''
   for await (const text of up.stdout) {
@@ -20,7 +21,7 @@ async function stage() {
   const all = (/** @type {RegExp} */ pattern) => [...said.matchAll(pattern)].map(found => found.slice(1))
   return {
     up,
-    nodes: all(/(http:\S+) +# the page/g).flat(),
+    nodes: all(/(http:\S+) +# .* node \d/g).flat(),
     servers: all(/kill -9 (\d+) +# server \d+ \(\w+ ([\d.:]+)\)/g).map(([pid, address]) => ({ pid: Number(pid), address })),
     processes: all(/kill -9 (\d+) +# node/g).map(([pid]) => Number(pid)),
   }
@@ -42,13 +43,13 @@ after(async () => {
   there?.up.kill('SIGINT')
   await new Promise(ended => there?.up.on('exit', ended))
 })
-/** Each test goes on from where the last one ended: after a failure the others would only wait in vain. */
+/** Each test continues from the state that the previous one left, so after a failure the rest would only time out. */
 let broken = false
 
-/** A test that says what the page showed where it fails. @param {string} name @param {() => Promise<void>} play */
+/** Defines a test that prints the text of the page if it fails. @param {string} name @param {() => Promise<void>} play */
 function test(name, play) {
   scene(name, async context => {
-    if (broken) return context.skip('an earlier one failed')
+    if (broken) return context.skip('an earlier test failed')
     await play().catch(async error => {
       broken = true
       const shown = await page.locator('main, dialog').last().innerText()
@@ -58,34 +59,34 @@ function test(name, play) {
   })
 }
 
-/** Confirms the open question, again where that was refused: nodes that share two cores with a browser elect now and then. @param {string} name */
+/** Confirms the open dialog. Retries after a refusal, because nodes on a busy machine sometimes hold an election. @param {string} name */
 async function confirm(name) {
   const dialog = page.getByRole('dialog')
   for (let tries = 0; tries < 5; tries++) {
-    await dialog.getByRole('button', { name }).or(dialog.getByRole('button', { name: 'Ask again' })).click()
+    await dialog.getByRole('button', { name }).or(dialog.getByRole('button', { name: 'Retry' })).click()
     await page.locator('body:not(:has(dialog[open])), dialog .refusal').first().waitFor()
     if (!await dialog.isVisible()) return
   }
   assert.fail(await dialog.innerText())
 }
 
-test('a cluster is forgotten, and found again by one of its replicas', async () => {
+test('a cluster is forgotten, and discovered again from one of its replicas', async () => {
   await page.locator('.cluster').waitFor()
   await type(`forget ${there.servers[0].address}`)
-  await confirm('Forget it')
+  await confirm('Forget')
   await page.locator('.cluster').waitFor({ state: 'detached' })
   await page.getByRole('button', { name: 'Add a cluster' }).click()
   await page.getByRole('dialog').getByLabel('Server').fill(there.servers[2].address)
-  await page.getByLabel('Name of the cluster').fill('orders')
+  await page.getByLabel('Cluster name').fill('orders')
   await page.getByText('4 servers found').waitFor()
   await picture(page, 'discover')
-  await confirm('Add it')
+  await confirm('Add cluster')
   await page.getByRole('heading', { name: 'orders', exact: true }).waitFor()
   await page.getByRole('link', { name: 'Clusters' }).click()
 })
 
 /**
- * Opens the view of a row; once more, where a card came or went above it under the pointer.
+ * Opens the view of a row. Retries if the click missed because a card above the row appeared or disappeared.
  * @param {import('playwright-core').Locator} row @param {string} heading
  */
 async function open(row, heading) {
@@ -99,7 +100,7 @@ async function open(row, heading) {
   assert.fail(`${heading} does not open`)
 }
 
-/** Into the palette. @param {string} words */
+/** Types a command into the palette and runs it. @param {string} words */
 async function type(words) {
   await page.keyboard.press('/')
   const command = page.getByRole('combobox', { name: 'Cluster or command' })
@@ -107,8 +108,8 @@ async function type(words) {
   await command.press('Enter')
 }
 
-test('all is well, and the tree shows who replicates from whom', async () => {
-  await page.getByRole('heading', { name: 'All is well' }).waitFor()
+test('a healthy cluster is shown with its replication tree', async () => {
+  await page.getByRole('heading', { name: 'All clusters are healthy' }).waitFor()
   await picture(page, 'clusters')
   await open(page.locator('.cluster'), 'orders')
   await page.getByRole('treeitem', { name: there.servers[0].address }).and(page.locator('.primary')).waitFor()
@@ -116,7 +117,7 @@ test('all is well, and the tree shows who replicates from whom', async () => {
   assert.deepEqual(await hindrances(page), [])
 })
 
-test('the first view is small, and few answers make it', async () => {
+test('the first view is small, and each module is preloaded and fetched once', async () => {
   const tab = await visit(browser, there.nodes[0])
   await tab.locator('.cluster').waitFor()
   const { bytes, asked, shown } = await tab.evaluate(() => {
@@ -131,17 +132,17 @@ test('the first view is small, and few answers make it', async () => {
   await tab.close()
 })
 
-test('what is refused says why, and cannot be confirmed', async () => {
-  await page.getByRole('button', { name: 'Force a failover' }).click()
+test('a refused operation shows the reason and cannot be confirmed', async () => {
+  await page.getByRole('button', { name: 'Force failover' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.locator('.refusal').first().waitFor()
   await picture(page, 'refused')
-  assert.ok(await dialog.getByRole('button', { name: 'Replace it now' }).isDisabled())
+  assert.ok(await dialog.getByRole('button', { name: 'Fail over now' }).isDisabled())
   assert.deepEqual(await hindrances(page), [])
-  await dialog.getByRole('button', { name: 'Leave it' }).click()
+  await dialog.getByRole('button', { name: 'Cancel' }).click()
 })
 
-test('a replica is dragged below another one, and never below its own', async () => {
+test('a replica can be dragged below another one, but not below its own replica', async () => {
   const [, upper, , lower] = there.servers.map(({ address }) => address)
   const dialog = page.getByRole('dialog')
   await drag(lower, upper)
@@ -149,31 +150,31 @@ test('a replica is dragged below another one, and never below its own', async ()
   await picture(page, 'moving')
   await confirm('Move')
   await page.getByRole('treeitem', { name: lower }).and(page.locator('[aria-level="3"]')).waitFor()
-  // Until then the servers are held, which is another refusal.
+  // The move locks the servers until it is done, which would cause a different refusal below.
   await page.getByRole('status').getByText('Done: move').waitFor()
   await picture(page, 'moved')
   await drag(upper, lower)
   await dialog.locator('.refusal strong').getByText('cannot replicate').waitFor()
-  await dialog.getByRole('button', { name: 'Leave it' }).click()
+  await dialog.getByRole('button', { name: 'Cancel' }).click()
 })
 
-/** As a person does it: once more, where the page moved under the pointer. @param {string} server @param {string} onto */
+/** Drags a server onto another. Retries if the layout shifted under the pointer. @param {string} server @param {string} onto */
 async function drag(server, onto) {
   for (let tries = 0; tries < 5; tries++) {
     await dragOnce(server, onto)
     const dialog = page.getByRole('dialog')
     if (!await dialog.waitFor({ timeout: 10_000 }).then(() => true, () => false)) continue
     if (await dialog.getByRole('heading', { name: `Move ${server}` }).isVisible() && await dialog.getByRole('combobox').inputValue() === onto) return
-    await dialog.getByRole('button', { name: 'Leave it' }).click()
+    await dialog.getByRole('button', { name: 'Cancel' }).click()
   }
   assert.fail(`${server} cannot be dropped onto ${onto}`)
 }
 
-/** By mouse. @param {string} server @param {string} onto */
+/** Performs one drag with the mouse. @param {string} server @param {string} onto */
 async function dragOnce(server, onto) {
   const place = async (/** @type {string} */ address) => {
     const row = page.getByRole('treeitem', { name: address })
-    // Rows are seen moving: this waits until it stands still.
+    // Rows are animated; this waits until the row has stopped moving.
     await row.hover({ trial: true })
     const box = await row.boundingBox()
     assert.ok(box)
@@ -190,7 +191,7 @@ async function dragOnce(server, onto) {
 test('a switchover shows its plan, and happens once it is confirmed', async () => {
   const next = there.servers[1].address
   await open(page.getByRole('treeitem', { name: next }), next)
-  await page.getByRole('button', { name: 'Make it the primary' }).click()
+  await page.getByRole('button', { name: 'Promote to primary' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByText('Steps').waitFor()
   await picture(page, 'plan')
@@ -200,54 +201,54 @@ test('a switchover shows its plan, and happens once it is confirmed', async () =
   await page.getByRole('treeitem', { name: next }).and(page.locator('.primary')).waitFor()
 })
 
-/** Who is the primary now, in the tree. */
+/** Returns the server that the tree shows as the primary. */
 async function primary() {
   const address = await page.locator('.server.primary').getAttribute('data-address')
-  return there.servers.find(server => server.address === address) ?? assert.fail(`${address} is no server`)
+  return there.servers.find(server => server.address === address) ?? assert.fail(`${address} is not a known server`)
 }
 
-test('a primary is taken out for work: another one takes over first; then it comes back', async () => {
+test('draining a primary switches over first, and the server can be returned to service', async () => {
   const { address } = await primary()
   const dialog = page.getByRole('dialog')
   await open(page.getByRole('treeitem', { name: address }), address)
-  await page.getByRole('button', { name: 'Take it out' }).click()
-  await dialog.getByLabel('Why').fill('a new disk')
+  await page.getByRole('button', { name: 'Drain' }).click()
+  await dialog.getByLabel('Reason').fill('a new disk')
   await dialog.getByText('Steps').waitFor()
   await picture(page, 'drain')
-  await confirm('Take it out')
-  await page.getByRole('button', { name: 'Take it back' }).click()
-  await confirm('Take it back')
-  await page.getByRole('button', { name: 'Take it out' }).waitFor()
+  await confirm('Drain')
+  await page.getByRole('button', { name: 'Return to service' }).click()
+  await confirm('Return to service')
+  await page.getByRole('main').getByRole('button', { name: 'Drain' }).waitFor()
   await dialog.waitFor({ state: 'hidden' })
   await page.getByRole('link', { name: '←' }).click()
   await page.locator('.server.primary').waitFor()
   assert.notEqual((await primary()).address, address)
 })
 
-test('a primary dies: it is seen, repaired and acknowledged', async () => {
+test('a failover is shown and can be acknowledged', async () => {
   const { pid, address } = await primary()
   process.kill(pid, 'SIGKILL')
   await page.getByText(`replaced ${address}`).first().waitFor()
   await picture(page, 'repaired')
-  await page.getByRole('link', { name: 'What happened' }).click()
-  await page.getByRole('heading', { name: 'Who saw what' }).waitFor()
+  await page.getByRole('link', { name: 'View details' }).click()
+  await page.getByRole('heading', { name: 'Node verdicts' }).waitFor()
   await picture(page, 'recovery')
   assert.deepEqual(await hindrances(page), [])
   await page.getByRole('button', { name: 'Acknowledge' }).click()
-  await page.getByLabel('What was it?').fill('<b>killed</b> by a test')
+  await page.getByLabel('Comment').fill('<b>killed</b> by a test')
   await confirm('Acknowledge')
   await page.getByText('<b>killed</b> by a test').first().waitFor()
 })
 
-test('a verb that is typed does what the mouse does', async () => {
+test('a command typed into the palette opens its dialog', async () => {
   const dialog = page.getByRole('dialog')
   await type(`downtime ${there.servers[3].address}`)
-  await dialog.getByLabel('Why').fill('a new disk')
+  await dialog.getByLabel('Reason').fill('a new disk')
   await confirm('Begin downtime')
   await page.getByText('a new disk').first().waitFor({ state: 'attached' })
 })
 
-test('the node dies, and the page says so', async () => {
+test('a banner appears when the node dies', async () => {
   process.kill(there.processes[0], 'SIGKILL')
   await page.getByRole('alert').getByText('No connection to this node').waitFor()
   const other = await visit(browser, there.nodes[1], { phone: true, dark: true })

@@ -1,6 +1,7 @@
-// Stands in for a node: the page's files as they lie in the folder, and a fleet of any size that exists only here.
-//   node standin.mjs [--port 7399] [--clusters 12] [--servers 6]     a fleet to look at
-//   node standin.mjs --node http://127.0.0.1:7301                    a real node's fleet, with the files of this folder
+// A mock node for the web UI. It serves the files in src/web/page, and simulates any number of clusters and
+// servers.
+//   node standin.mjs [--port 7399] [--clusters 12] [--servers 6]     serves simulated clusters
+//   node standin.mjs --node http://127.0.0.1:7301                    forwards API requests to a real node
 import { readFileSync } from 'node:fs'
 import { createServer, request } from 'node:http'
 import { parseArgs } from 'node:util'
@@ -9,7 +10,7 @@ const folder = new URL('../../src/web/page/', import.meta.url)
 const guide = new URL('../../src/model/guide/', import.meta.url)
 const KINDS = { js: 'text/javascript', css: 'text/css', svg: 'image/svg+xml', html: 'text/html', md: 'text/plain', txt: 'text/plain' }
 
-/** The policy that the product sends. */
+/** The Content-Security-Policy that a real node sends. */
 const POLICY = readFileSync(new URL('../page.rs', folder), 'utf8').match(/const POLICY: &str = "([^;]*(?:;[^"]*))"/)?.[1].replace(/\\\n\s*/g, '') ?? ''
 
 /** @param {number} number @param {object} [more] */
@@ -28,7 +29,7 @@ export function member(number, more = {}) {
   }
 }
 
-/** @param {number} count A primary, replicas, and under every tenth of them others. */
+/** Returns a primary and its replicas; every tenth server is an intermediate source. @param {number} count */
 function members(count) {
   const made = [member(1)]
   for (let number = 2; number <= count; number++) {
@@ -40,7 +41,7 @@ function members(count) {
   return made
 }
 
-/** @param {{ clusters?: number, servers?: number }} [size] What the fleet answers, method by method; a test changes it at will. */
+/** Returns the mock's state and its API handlers. Tests may modify both. @param {{ clusters?: number, servers?: number }} [size] */
 export function fleet({ clusters = 12, servers = 6 } = {}) {
   const now = Date.now()
   const summary = (/** @type {number} */ n) => ({
@@ -72,7 +73,7 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
 
 /** @param {number} index @param {object} [more] */
 export const event = (index, more = {}) => ({
-  index, part: 0, time_unix_ms: Date.now(), log_ms: index, kind: 'discovered', cluster: 'c1', server: '', recovery: 0, by: 'quorate', text: `looked at orders again, for the ${index}th time`, alias: 'orders', ...more,
+  index, part: 0, time_unix_ms: Date.now(), log_ms: index, kind: 'discovered', cluster: 'c1', server: '', recovery: 0, by: 'quorate', text: `discovered orders (event ${index})`, alias: 'orders', ...more,
 })
 
 /** @param {ReturnType<typeof fleet> | undefined} state @param {{ port?: number, node?: string }} [options] */
@@ -98,7 +99,7 @@ export async function standIn(state, { port = 0, node } = {}) {
     }
     if (url.pathname.startsWith('/api/v1/')) {
       const method = state?.methods[url.pathname.slice(8)]
-      if (!method) return say(404, { reason: 'NOT_FOUND', text: `the stand-in does not know ${url.pathname}`, metadata: {} })
+      if (!method) return say(404, { reason: 'NOT_FOUND', text: `the mock does not implement ${url.pathname}`, metadata: {} })
       let body = ''
       for await (const part of asked) body += part
       try {
@@ -121,7 +122,7 @@ export async function standIn(state, { port = 0, node } = {}) {
   return {
     url: `http://127.0.0.1:${address.port}/`,
     port: address.port,
-    /** Something happens, and whoever watches is told. @param {ReturnType<typeof event>} said */
+    /** Records an event and sends it to all open event streams. @param {ReturnType<typeof event>} said */
     happen(said) {
       state?.events.push(said)
       for (const watcher of watchers) watcher.write(`id: ${said.index}\ndata: ${JSON.stringify(said)}\n\n`)

@@ -1,14 +1,15 @@
-// What needs a fleet that nobody has at hand: thousands of clusters, hundreds of servers, names that are markup.
+// Tests of the web UI against a mock node, for cases that are impractical with real servers: thousands of
+// clusters, hundreds of servers, and names that contain HTML.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { hindrances, launch, picture, toil, visit } from './browser.mjs'
 import { event, fleet, member, standIn } from './standin.mjs'
 
-/** Sixty a second. */
+/** The time budget of one frame at 60 frames per second. */
 const FRAME_MS = 1000 / 60
-/** A stutter is what a person notices. */
+/** The time budget of one keystroke. Users notice longer delays. */
 const LETTER_MS = 100
-/** On a quiet machine this takes less than 100 ms, and is printed; a busy one must not fail for being busy. */
+/** The limit for showing an event. An idle machine needs less than 100 ms; the margin keeps a busy one from failing. */
 const SLOW_MS = 2000
 
 /** @type {import('playwright-core').Browser} */
@@ -22,7 +23,7 @@ async function staged(size) {
   return { state, node: await standIn(state) }
 }
 
-test('names, texts and comments from servers and people stay text', async () => {
+test('HTML in names, messages and comments is shown as text', async () => {
   const { state, node } = await staged({ clusters: 2, servers: 3 })
   const markup = '<img src=x onerror="document.title=\'owned\'"><b>bold</b>'
   state.clusters[0].alias = markup
@@ -41,23 +42,23 @@ test('names, texts and comments from servers and people stay text', async () => 
   await node.close()
 })
 
-test('five thousand clusters: worst first, found as one types, without a stutter', async () => {
+test('5000 clusters are sorted by severity and filtered without delay', async () => {
   const { state, node } = await staged({ clusters: 5000 })
   state.problems = [{ cluster: 'c4321', alias: 'shop4321', code: 'DeadPrimary', class: 'primary', severity: 'critical', server: '', text: 'db1 refuses connections', nodes: [1, 2], repair: 'replace_primary' }]
   const page = await visit(browser, node.url)
-  await page.getByRole('heading', { name: 'shop4321 needs you' }).waitFor()
+  await page.getByRole('heading', { name: 'shop4321 needs attention' }).waitFor()
   assert.match(await page.locator('.cluster').first().innerText(), /shop4321/)
   assert.ok(await page.locator('.cluster').count() < 100)
   const spent = await toil(page), letters = ['s', 'sh', 'sho', 'shop', 'shop4', 'shop49', 'shop499']
   for (const text of letters) await page.locator('.filter').fill(text)
   const each = await spent() / letters.length
-  console.log(`${each.toFixed(0)} ms of work for a letter`)
+  console.log(`${each.toFixed(0)} ms of CPU time per keystroke`)
   assert.equal(await page.locator('.cluster').count(), 11)
-  assert.ok(each < LETTER_MS, `${each} ms for a letter`)
+  assert.ok(each < LETTER_MS, `${each} ms per keystroke`)
   await node.close()
 })
 
-test('a tree of five hundred servers scrolls and changes in time for every frame', async () => {
+test('a tree of 500 servers scrolls and updates within the frame budget', async () => {
   const { state, node } = await staged({ clusters: 1, servers: 500 })
   const page = await visit(browser, `${node.url}#/cluster/orders`)
   await page.getByRole('treeitem').first().waitFor()
@@ -74,13 +75,13 @@ test('a tree of five hundred servers scrolls and changes in time for every frame
     }, frames / 10)
   }
   const each = await spent() / frames
-  console.log(`${each.toFixed(1)} ms of work for a frame`)
-  assert.ok(each < FRAME_MS, `${each} ms for a frame`)
+  console.log(`${each.toFixed(1)} ms of CPU time per frame`)
+  assert.ok(each < FRAME_MS, `${each} ms per frame`)
   assert.deepEqual(page.wrong, [])
   await node.close()
 })
 
-test('what happens is seen at once', async () => {
+test('an event updates the view immediately', async () => {
   const { state, node } = await staged({ clusters: 3 })
   const page = await visit(browser, `${node.url}#/cluster/orders`)
   await page.locator('.state.live').waitFor()
@@ -94,12 +95,12 @@ test('what happens is seen at once', async () => {
   node.happen(event(200, { kind: 'published', text: 'db2.example:3306 is the primary and accepts writes' }))
   await page.waitForFunction(() => 'shown' in window)
   const took = await page.evaluate(() => /** @type {any} */ (window).shown) - happened
-  console.log(`seen after ${took} ms`)
+  console.log(`shown after ${took} ms`)
   assert.ok(took < SLOW_MS, `${took} ms`)
   await node.close()
 })
 
-test('a lost connection says so, and comes back by itself with what happened meanwhile', async () => {
+test('a lost connection is reported and restored, and missed events are loaded', async () => {
   const { state, node } = await staged({ clusters: 3 })
   const page = await visit(browser, `${node.url}#/cluster/orders`)
   await page.locator('.state.live').waitFor()
@@ -114,7 +115,7 @@ test('a lost connection says so, and comes back by itself with what happened mea
   await again.close()
 })
 
-test('people who do not see are not hindered', async () => {
+test('the views have no accessibility violations', async () => {
   const { state, node } = await staged({ clusters: 8, servers: 12 })
   state.problems = [{ cluster: 'c1', alias: 'orders', code: 'DeadPrimary', class: 'primary', severity: 'critical', server: '', text: 'db1 refuses connections', nodes: [1, 2], repair: 'replace_primary' }]
   const page = await visit(browser, node.url)
@@ -122,7 +123,7 @@ test('people who do not see are not hindered', async () => {
     await page.goto(`${node.url}#/${view}`)
     await page.locator('.rows, .facts').first().waitFor()
     assert.deepEqual(await hindrances(page), [], view)
-    // What is dark differs by its colours only.
+    // The dark theme differs only in its colours.
     await page.emulateMedia({ colorScheme: 'dark' })
     assert.deepEqual(await hindrances(page, ['color-contrast']), [], `${view}, dark`)
     await page.emulateMedia({ colorScheme: 'light' })
