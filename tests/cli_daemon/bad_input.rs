@@ -11,11 +11,11 @@ use crate::{
 };
 
 /// Asserts that `quorate serve` exits with 1, prints all `fragments`, and creates no data directory.
-fn does_not_start(node: &Node, fragments_or_args: &[&str]) {
+fn does_not_start(node: &Node, fragments: &[&str]) {
     let ran = quorate(&["serve", "--config", &node.config()]);
     assert_eq!(ran.code, 1, "{}{}", ran.out, ran.err);
-    for word in fragments_or_args {
-        assert!(ran.err.contains(word), "{}\nlacks {word}", ran.err);
+    for fragment in fragments {
+        assert!(ran.err.contains(fragment), "{}\nlacks {fragment}", ran.err);
     }
     assert!(!node.folder.join("data").exists(), "a failed start must not create the data directory");
 }
@@ -96,19 +96,19 @@ fn wrong_words_and_units_change_nothing() {
     group.init();
     group.wait_for_leader();
     let before = group.json(1, &["policy", "get"]);
-    for (fragments_or_args, code, expected) in [
+    for (args, code, expected) in [
         (&["policy", "set", "silense_ms=1200"][..], 1, "did you mean silence_ms?"),
         (&["policy", "set", "silence_ms=5parsecs"], 2, "`5parsecs` has an unsupported unit"),
         (&["policy", "set", "silence_ms=1"], 1, "it must be at least 500"),
         (&["policy", "set", "lag_s=ten"], 2, "`lag_s`"),
         (&["downtime", "db1:3306", "--for", "2fortnights", "--why", "x"], 2, "2fortnights"),
         (&["discover", "no port here:x"], 1, "address"),
-        (&["topology", "orders"], 1, "no cluster `orders`"),
+        (&["topology", "orders"], 1, "unknown cluster `orders`"),
         (&["clustres"], 2, "clusters"),
     ] {
-        let output = group.at(1, fragments_or_args);
-        assert_eq!(output.code, code, "{fragments_or_args:?}: {}{}", output.out, output.err);
-        assert!(output.err.contains(expected), "{fragments_or_args:?}: {}\nlacks {expected}", output.err);
+        let output = group.at(1, args);
+        assert_eq!(output.code, code, "{args:?}: {}{}", output.out, output.err);
+        assert!(output.err.contains(expected), "{args:?}: {}\nlacks {expected}", output.err);
     }
     assert_eq!(group.json(1, &["policy", "get"]), before);
 }

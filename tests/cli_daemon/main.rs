@@ -119,7 +119,7 @@ fn the_office_is_handed_over_and_members_come_and_go() {
     let unknown = group.at(2, &["nodes", "remove", "9"]);
     assert_eq!(unknown.code, 1, "{}", unknown.err);
     let absent = group.at(2, &["nodes", "add", "9=127.0.0.1:1"]);
-    assert!(absent.err.contains("start it") && !absent.err.contains("is made"), "{}", absent.err);
+    assert!(absent.err.contains("start it") && !absent.err.contains("create"), "{}", absent.err);
     let events = group.json_lines(2, &["events", "--kind", "group"]);
     for action in [
         "transfer the leadership",

@@ -176,9 +176,9 @@ fn python() -> Option<PathBuf> {
     let (program, installed) = (environment.join("bin/python"), environment.join("made"));
     let requirements = root.join("tests/python/requirements.txt");
     if std::fs::read(&installed).ok() != std::fs::read(&requirements).ok() {
-        let run = |program: &Path, word_list: &[&str]| {
-            let run = Command::new(program).args(word_list).output().expect("python3 with venv is needed");
-            assert!(run.status.success(), "{word_list:?}: {}", String::from_utf8_lossy(&run.stderr));
+        let run = |program: &Path, arguments: &[&str]| {
+            let run = Command::new(program).args(arguments).output().expect("python3 with venv is needed");
+            assert!(run.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&run.stderr));
         };
         run(Path::new("python3"), &["-m", "venv", environment.to_str().unwrap()]);
         run(&program, &["-m", "pip", "install", "--quiet", "-r", requirements.to_str().unwrap()]);

@@ -67,7 +67,7 @@ async fn a_server_without_the_semi_sync_plugins_is_read(install: Install) {
     }
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, ProbeSettings { interval: Duration::from_millis(50), ..slow() });
-    let with = watch.until("an answer", is_answer).await;
+    let with = watch.until("a response", is_answer).await;
     assert_eq!(facts(&with).expect("facts").semi_sync.source_enabled, Some(false));
     server.sql("UNINSTALL PLUGIN rpl_semi_sync_source; UNINSTALL PLUGIN rpl_semi_sync_replica").await;
     let without = watch
@@ -131,7 +131,7 @@ async fn what_is_no_mysql_port_is_told_apart() {
         drop(peer.await);
     }
     let closed = Address::new("127.0.0.1", 1);
-    let error = read_once(&closed, &account(), 9, true, PATIENCE).await.expect_err("nobody");
+    let error = read_once(&closed, &account(), 9, true, PATIENCE).await.expect_err("the port is closed");
     assert!(matches!(error, ReadError::Session(SessionError::Refused)), "{error}");
     let nowhere = Address::new("no-such-host.invalid", 3306);
     let error =

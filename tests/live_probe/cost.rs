@@ -29,7 +29,7 @@ async fn watching_four_servers(install: Install) {
     let mut watches: Vec<Watch> =
         servers.iter().enumerate().map(|(n, s)| Watch::of(s, settings(n))).collect();
     for watch in &mut watches {
-        watch.until("an answer", is_answer).await;
+        watch.until("a response", is_answer).await;
     }
     let (began, cpu) = (Instant::now(), cpu_s());
     let mut took = Vec::new();

@@ -52,7 +52,7 @@ async fn facts_of_a_pair_are_read(install: Install) {
 async fn a_frozen_server_is_silent_and_its_late_answer_is_told(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, ProbeSettings { interval: Duration::from_millis(250), ..slow() });
-    watch.until("an answer over the held connection", |event| is_answer(event) && !event.fresh).await;
+    watch.until("a response over the held connection", |event| is_answer(event) && !event.fresh).await;
     server.freeze();
     let silent = watch.until("silence", |event| matches!(event.outcome, Outcome::Silent(_))).await;
     assert!(!silent.fresh, "{silent:?}");
@@ -60,14 +60,14 @@ async fn a_frozen_server_is_silent_and_its_late_answer_is_told(install: Install)
     let fresh = watch.until("a timeout on a new connection", |event| event.fresh).await;
     assert!(matches!(fresh.outcome, Outcome::Silent(_)), "{fresh:?}");
     server.thaw();
-    let late = watch.until("an answer", is_answer).await;
+    let late = watch.until("a response", is_answer).await;
     assert!(late.ended > fresh.ended);
 }
 
 async fn an_urgent_look_at_a_frozen_server_ends_at_its_bound(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, slow());
-    watch.until("an answer", is_answer).await;
+    watch.until("a response", is_answer).await;
     server.freeze();
     let limit = Duration::from_millis(300);
     let began = Instant::now();
@@ -83,7 +83,7 @@ async fn an_urgent_look_at_a_frozen_server_ends_at_its_bound(install: Install) {
 async fn an_urgent_look_at_a_living_server_goes_over_a_new_connection(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, slow());
-    watch.until("an answer", is_answer).await;
+    watch.until("a response", is_answer).await;
     let result = watch.handle.urgent(PATIENCE).await.expect("a probe result");
     assert!(is_answer(&result));
     watch.until("a response on a new connection", |event| event.fresh && is_answer(event)).await;
@@ -100,7 +100,7 @@ async fn a_suspected_server_is_met_soon_after_it_thaws(install: Install) {
         assert!(matches!(event.outcome, Outcome::Silent(_)) && event.fresh, "{event:?}");
     }
     server.thaw();
-    let reached = watch.until("an answer", is_answer).await;
+    let reached = watch.until("a response", is_answer).await;
     assert!(reached.fresh);
     // The prober makes at most one attempt at a time, so no extra connections have piled up during the
     // freeze.
@@ -131,7 +131,7 @@ async fn a_full_server_lives(install: Install) {
 async fn a_shutdown_is_told(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, slow());
-    watch.until("an answer", is_answer).await;
+    watch.until("a response", is_answer).await;
     let mut admin = server.root().await;
     let _ = admin.query_drop("SHUTDOWN").await;
     let ended = watch.until("a failed probe", |event| !is_answer(event)).await;
@@ -145,7 +145,7 @@ async fn one_session_is_held_and_none_is_left_behind(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, ProbeSettings { interval: Duration::from_millis(20), ..slow() });
     for _ in 0..20 {
-        watch.until("an answer", is_answer).await;
+        watch.until("a response", is_answer).await;
     }
     let session_count = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate'";
     assert_eq!(server.value(session_count).await.as_deref(), Some("1"));
