@@ -28,7 +28,7 @@ async fn a_repeated_request_id_takes_effect_once_and_gets_the_first_response() {
         ..Default::default()
     };
     let first = topology.forget_server(request.clone()).await.unwrap().into_inner();
-    assert_eq!(first.effects, ["forgot db3:3306"]);
+    assert_eq!(first.effects, ["removed db3:3306 from the cluster"]);
     // The server no longer exists, so the response can only come from the stored outcome.
     let again = topology.forget_server(request).await.unwrap().into_inner();
     assert_eq!(again, first);
