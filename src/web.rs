@@ -8,7 +8,6 @@ mod call;
 mod certificates;
 mod checks;
 mod events;
-mod joined;
 mod json;
 pub mod metrics;
 mod orchestrator;

@@ -1,6 +1,7 @@
-//! What a browser is given: the page's files, embedded.
+//! Serves the web UI's files, which are embedded in the binary. The JavaScript is served as plain ES modules;
+//! there is no build step.
 
-use std::{collections::BTreeMap, io::Write as _, sync::Arc};
+use std::{io::Write as _, sync::Arc};
 
 use axum::{
     Router,
@@ -11,140 +12,152 @@ use axum::{
 };
 use flate2::{Compression, write::GzEncoder};
 
-use super::joined::joined;
 use crate::model::guide;
 
-/// The page runs what comes from this node and nothing else, talks to nobody else, and cannot make markup out of text.
+/// The Content-Security-Policy. The web UI loads code and data only from this node, and cannot turn text into
+/// markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'";
 
-/// Where it lies, its kind, what is in it.
+/// The URL path, content type and content of a file.
 type File = (&'static str, &'static str, &'static str);
 
+const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 
 macro_rules! modules {
     ($($name:literal)*) => {
-        [$(($name, include_str!(concat!("page/", $name, ".js")))),*]
+        [$((concat!("/page/", $name), JAVASCRIPT, include_str!(concat!("page/", $name)))),*]
     };
 }
 
-const MODULES: &[(&str, &str)] = &modules![
-    "api" "audit" "cluster" "clusters" "dialog" "drag" "fields" "guide" "happened" "live" "main" "nodes" "operations" "outlook"
-    "palette" "plan" "policy" "preact" "reads" "recovery" "routes" "rows" "server" "situation" "store" "tree" "verbs"
-    "words" "work"
+const INDEX: &str = include_str!("page/index.html");
+
+/// The JavaScript modules. A new module also needs a `modulepreload` link in `index.html`.
+const MODULES: &[File] = &modules![
+    "api.js" "audit.js" "cluster.js" "clusters.js" "verbs.js" "dialog.js" "drag.js" "happened.js"
+    "outlook.js" "fields.js" "guide.js" "live.js" "main.js" "nodes.js" "operations.js" "palette.js"
+    "plan.js" "policy.js" "preact.js" "reads.js" "recovery.js" "routes.js" "rows.js" "server.js" "situation.js"
+    "store.js" "tree.js" "words.js" "work.js"
 ];
 
-const OTHERS: &[File] = &[
-    ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
+/// The other files that the first view loads.
+const SHELL: &[File] = &[
+    ("/", "text/html; charset=utf-8", INDEX),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+];
+
+/// Documents that are loaded on demand.
+const DOCUMENTS: &[File] = &[
     ("/page/licences.txt", TEXT, include_str!("page/licences.txt")),
     ("/page/problems.md", TEXT, guide::PROBLEMS),
     ("/page/refusals.md", TEXT, guide::REFUSALS),
 ];
 
-/// The page and what it is made of.
+/// Returns a route for each file of the web UI.
 pub fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    let script = ("/page/main.js", Ready::new("text/javascript; charset=utf-8", script()));
-    let others = OTHERS.iter().map(|&(path, kind, text)| (path, Ready::new(kind, text)));
-    others.chain([script]).fold(Router::new(), |router, (path, ready)| {
-        let ready = Arc::new(ready);
-        router.route(path, get(async move |headers: HeaderMap| ready.answer(&headers)))
+    let files = SHELL.iter().chain(MODULES).chain(DOCUMENTS);
+    files.fold(Router::new(), |router, &(path, content_type, content)| {
+        let asset = Arc::new(Asset::new(content_type, content));
+        router.route(path, get(async move |headers: HeaderMap| asset.respond(&headers)))
     })
 }
 
-/// All modules, under the name of the first: the folder itself is a page, too, for whoever changes it.
-fn script() -> String {
-    joined(&BTreeMap::from_iter(MODULES.iter().copied()), "main")
+/// A file with its compressed form and its ETag, which are computed once at startup.
+struct Asset {
+    content_type: &'static str,
+    content: &'static str,
+    /// `None` if compression failed.
+    gzipped: Option<Bytes>,
+    /// A weak ETag, because the compressed and the uncompressed response share it.
+    etag: String,
 }
 
-/// A file as it is sent.
-struct Ready {
-    kind: &'static str,
-    text: Bytes,
-    packed: Bytes,
-    tag: String,
-}
-
-impl Ready {
-    fn new(kind: &'static str, text: impl Into<Bytes>) -> Self {
-        let text = text.into();
-        let packed = pack(&text).unwrap_or_default();
-        Self { kind, packed, tag: format!("\"{:016x}\"", hash(&text)), text }
+impl Asset {
+    fn new(content_type: &'static str, content: &'static str) -> Self {
+        let etag = format!("W/\"{:016x}\"", hash(content.as_bytes()));
+        Self { content_type, content, gzipped: gzip(content.as_bytes()).ok(), etag }
     }
 
-    /// A browser keeps the files, and asks each time whether they are still good: nodes are upgraded while pages are open.
-    fn answer(&self, asked: &HeaderMap) -> Response {
-        let says = |name, word: &str| {
-            asked.get(name).and_then(|value| value.to_str().ok()).is_some_and(|said| said.contains(word))
+    /// Builds the response. Browsers may cache a file but must revalidate it on every load, so that they never
+    /// combine modules from before and after an upgrade of this node.
+    fn respond(&self, request: &HeaderMap) -> Response {
+        let header_contains = |name, text: &str| {
+            request.get(name).and_then(|value| value.to_str().ok()).is_some_and(|value| value.contains(text))
         };
         let headers = [
-            (header::CONTENT_TYPE, self.kind),
-            (header::ETAG, &self.tag),
+            (header::CONTENT_TYPE, self.content_type),
+            (header::ETAG, &self.etag),
             (header::VARY, "accept-encoding"),
             (header::CACHE_CONTROL, "no-cache"),
             (header::CONTENT_SECURITY_POLICY, POLICY),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::REFERRER_POLICY, "no-referrer"),
         ];
-        if says(header::IF_NONE_MATCH, &self.tag) {
+        if header_contains(header::IF_NONE_MATCH, self.etag.trim_start_matches("W/")) {
             (StatusCode::NOT_MODIFIED, headers).into_response()
-        } else if says(header::ACCEPT_ENCODING, "gzip") && !self.packed.is_empty() {
-            (headers, AppendHeaders([(header::CONTENT_ENCODING, "gzip")]), self.packed.clone())
-                .into_response()
+        } else if let Some(gzipped) = &self.gzipped
+            && header_contains(header::ACCEPT_ENCODING, "gzip")
+        {
+            (headers, AppendHeaders([(header::CONTENT_ENCODING, "gzip")]), gzipped.clone()).into_response()
         } else {
-            (headers, self.text.clone()).into_response()
+            (headers, self.content).into_response()
         }
     }
 }
 
-fn pack(text: &[u8]) -> std::io::Result<Bytes> {
-    let mut packer = GzEncoder::new(Vec::new(), Compression::best());
-    packer.write_all(text)?;
-    packer.finish().map(Bytes::from)
+fn gzip(content: &[u8]) -> std::io::Result<Bytes> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+    encoder.write_all(content)?;
+    encoder.finish().map(Bytes::from)
 }
 
-/// FNV-1a: equal on every node of one version.
-fn hash(text: &[u8]) -> u64 {
-    text.iter()
+/// Computes the FNV-1a hash. It has no random seed, so all nodes of one version produce the same ETags.
+fn hash(content: &[u8]) -> u64 {
+    content
+        .iter()
         .fold(0xcbf2_9ce4_8422_2325, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
-    fn every_module_of_the_folder_is_in_the_script() {
+    fn every_module_in_the_folder_is_served_and_preloaded() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src/web/page");
-        let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name());
-        let script = script();
-        for name in files.map(|name| name.into_string().unwrap()).filter(|name| name.ends_with(".js")) {
-            assert_eq!(script.matches(&format!("// {name}\n")).count(), 1, "{name}");
-        }
-        assert!(
-            !script.contains("\nimport ") && !script.contains("\nexport "),
-            "a form that `joined` does not know"
-        );
+        let on_disk: BTreeSet<String> = std::fs::read_dir(folder)
+            .unwrap()
+            .map(|entry| format!("page/{}", entry.unwrap().file_name().display()))
+            .filter(|path| path.ends_with(".js"))
+            .collect();
+        let served = MODULES.iter().map(|(path, ..)| path[1..].to_owned()).collect();
+        assert_eq!(on_disk, served, "MODULES must list every module");
+        let linked = INDEX.split('"').filter(|value| value.ends_with(".js")).map(str::to_owned).collect();
+        assert_eq!(on_disk, linked, "index.html must link every module");
     }
 
     #[test]
     fn the_first_view_is_small() {
-        let files = OTHERS[..3].iter().map(|(_, _, text)| pack(text.as_bytes()).unwrap().len());
-        let whole = files.sum::<usize>() + pack(script().as_bytes()).unwrap().len();
-        assert!(whole < 60_000, "{whole} bytes");
+        let files = SHELL.iter().chain(MODULES);
+        let total: usize = files.map(|(.., content)| gzip(content.as_bytes()).unwrap().len()).sum();
+        assert!(total < 60_000, "{total} bytes");
     }
 
     #[test]
-    fn what_a_browser_has_is_not_sent_again() {
-        let ready = Ready::new(OTHERS[0].1, OTHERS[0].2);
-        let asked = |name, value: &str| ready.answer(&HeaderMap::from_iter([(name, value.parse().unwrap())]));
-        assert_eq!(asked(header::IF_NONE_MATCH, &ready.tag).status(), StatusCode::NOT_MODIFIED);
-        assert_eq!(asked(header::IF_NONE_MATCH, "\"0\"").status(), StatusCode::OK);
-        let packed = asked(header::ACCEPT_ENCODING, "gzip, deflate, br");
-        assert_eq!(packed.headers()[header::CONTENT_ENCODING], "gzip");
-        assert_eq!(packed.headers()[header::CONTENT_TYPE], OTHERS[0].1);
+    fn files_are_compressed_and_revalidated_by_etag() {
+        let asset = Asset::new(JAVASCRIPT, "export const answer = 42");
+        let respond =
+            |name, value: &str| asset.respond(&HeaderMap::from_iter([(name, value.parse().unwrap())]));
+        assert_eq!(respond(header::IF_NONE_MATCH, &asset.etag).status(), StatusCode::NOT_MODIFIED);
+        assert_eq!(respond(header::IF_NONE_MATCH, "\"0\"").status(), StatusCode::OK);
+        let compressed = respond(header::ACCEPT_ENCODING, "gzip, deflate, br");
+        assert_eq!(compressed.headers()[header::CONTENT_ENCODING], "gzip");
+        assert_eq!(compressed.headers()[header::CONTENT_TYPE], JAVASCRIPT);
+        assert_eq!(compressed.headers()[header::CACHE_CONTROL], "no-cache");
     }
 }
