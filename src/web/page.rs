@@ -36,9 +36,9 @@ const INDEX: &str = include_str!("page/index.html");
 
 /// The JavaScript modules. A new module also needs a `modulepreload` link in `index.html`.
 const MODULES: &[File] = &modules![
-    "api.js" "audit.js" "cluster.js" "clusters.js" "verbs.js" "dialog.js" "drag.js" "happened.js"
-    "outlook.js" "fields.js" "guide.js" "live.js" "main.js" "nodes.js" "operations.js" "palette.js"
-    "plan.js" "policy.js" "preact.js" "reads.js" "recovery.js" "routes.js" "rows.js" "server.js" "situation.js"
+    "api.js" "audit.js" "cluster.js" "clusters.js" "commands.js" "dialog.js" "drag.js" "events.js"
+    "failover-plan.js" "fields.js" "guide.js" "live.js" "main.js" "nodes.js" "operations.js" "palette.js"
+    "plan.js" "policy.js" "preact.js" "reads.js" "recovery.js" "routes.js" "rows.js" "server.js" "status.js"
     "store.js" "tree.js" "words.js" "work.js"
 ];
 

@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync } from 'node:fs'
 import { chromium } from 'playwright-core'
 
 export const CHROMIUM = process.env.CHROMIUM ?? '/usr/bin/chromium'
-const pictures = new URL('../../target/page/', import.meta.url).pathname
+const screenshots = new URL('../../target/page/', import.meta.url).pathname
 const axe = readFileSync(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8')
 
 export const launch = () => chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox'] })
@@ -16,20 +16,20 @@ export async function visit(browser, url, { phone = false, dark = false } = {}) 
   const context = await browser.newContext({ viewport: phone ? { width: 390, height: 800 } : { width: 1280, height: 800 }, hasTouch: phone, colorScheme: dark ? 'dark' : 'light', reducedMotion: 'no-preference' })
   const page = await context.newPage()
   /** @type {string[]} */
-  const wrong = []
-  page.on('pageerror', error => wrong.push(error.stack ?? error.message))
+  const errors = []
+  page.on('pageerror', error => errors.push(error.stack ?? error.message))
   // The browser also logs HTTP errors and unreachable nodes, which the tests cause on purpose.
-  page.on('console', said => said.type() === 'error' && !said.text().startsWith('Failed to load resource') && wrong.push(said.text()))
-  page.on('request', asked => asked.url().startsWith(new URL(url).origin) || wrong.push(`unexpected request to ${asked.url()}`))
+  page.on('console', message => message.type() === 'error' && !message.text().startsWith('Failed to load resource') && errors.push(message.text()))
+  page.on('request', request => request.url().startsWith(new URL(url).origin) || errors.push(`unexpected request to ${request.url()}`))
   await page.goto(url)
-  return Object.assign(page, { wrong })
+  return Object.assign(page, { errors })
 }
 
 /**
  * Returns a function that reports the tab's CPU time in milliseconds since its last call. CPU time does not depend on machine load.
  * @param {import('playwright-core').Page} page
  */
-export async function toil(page) {
+export async function cpuTimer(page) {
   const session = await page.context().newCDPSession(page)
   await session.send('Performance.enable', { timeDomain: 'threadTicks' })
   const spent = async () => {
@@ -45,16 +45,16 @@ export async function toil(page) {
 }
 
 /** @param {import('playwright-core').Page} page @param {string} name */
-export async function picture(page, name) {
-  mkdirSync(pictures, { recursive: true })
-  await page.screenshot({ path: `${pictures}${name}.png`, animations: 'disabled' })
+export async function screenshot(page, name) {
+  mkdirSync(screenshots, { recursive: true })
+  await page.screenshot({ path: `${screenshots}${name}.png`, animations: 'disabled' })
 }
 
 /**
  * Returns the accessibility violations (WCAG 2.2 AA) that axe finds.
  * @param {import('playwright-core').Page} page @param {string[]} [rules] The rules to check; all by default.
  */
-export async function hindrances(page, rules) {
+export async function accessibilityViolations(page, rules) {
   // The Content-Security-Policy forbids external scripts, but does not apply to code that the debugger
   // evaluates.
   if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(axe)

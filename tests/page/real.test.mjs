@@ -1,24 +1,24 @@
 // End-to-end tests of the web UI against real nodes and database servers, including a failover.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { after, before, test as scene } from 'node:test'
-import { hindrances, launch, picture, visit } from './browser.mjs'
+import { after, before, test as nodeTest } from 'node:test'
+import { accessibilityViolations, launch, screenshot, visit } from './browser.mjs'
 
-const rig = new URL('../../target/debug/chaos', import.meta.url).pathname
+const harness = new URL('../../target/debug/chaos', import.meta.url).pathname
 const flavor = process.env.FLAVOR ?? 'mariadb'
 
 /** Starts three nodes, a primary and three replicas, and returns their addresses and process ids. */
-async function stage() {
-  const up = spawn(rig, ['up', '--flavor', flavor], { stdio: ['ignore', 'pipe', 'inherit'] })
+async function startEnvironment() {
+  const up = spawn(harness, ['up', '--flavor', flavor], { stdio: ['ignore', 'pipe', 'inherit'] })
   // Without this, the servers would keep running if the test process exits early, for example after a
   // timeout.
   process.on('exit', () => up.kill('SIGINT'))
-  let said = ''
+  let output = ''
   for await (const text of up.stdout) {
-    said += text
-    if (said.includes('Ctrl-C')) break
+    output += text
+    if (output.includes('Ctrl-C')) break
   }
-  const all = (/** @type {RegExp} */ pattern) => [...said.matchAll(pattern)].map(found => found.slice(1))
+  const all = (/** @type {RegExp} */ pattern) => [...output.matchAll(pattern)].map(found => found.slice(1))
   return {
     up,
     nodes: all(/(http:\S+) +# .* node \d/g).flat(),
@@ -27,30 +27,30 @@ async function stage() {
   }
 }
 
-/** @type {Awaited<ReturnType<typeof stage>>} */
-let there
+/** @type {Awaited<ReturnType<typeof startEnvironment>>} */
+let env
 /** @type {import('playwright-core').Browser} */
 let browser
 /** @type {Awaited<ReturnType<typeof visit>>} */
 let page
 before(async () => {
-  [there, browser] = await Promise.all([stage(), launch()])
-  page = await visit(browser, there.nodes[0])
+  [env, browser] = await Promise.all([startEnvironment(), launch()])
+  page = await visit(browser, env.nodes[0])
   page.setDefaultTimeout(60_000)
 })
 after(async () => {
   await browser?.close()
-  there?.up.kill('SIGINT')
-  await new Promise(ended => there?.up.on('exit', ended))
+  env?.child.kill('SIGINT')
+  await new Promise(ended => env?.child.on('exit', ended))
 })
 /** Each test continues from the state that the previous one left, so after a failure the rest would only time out. */
 let broken = false
 
-/** Defines a test that prints the text of the page if it fails. @param {string} name @param {() => Promise<void>} play */
-function test(name, play) {
-  scene(name, async context => {
+/** Defines a test that prints the text of the page if it fails. @param {string} name @param {() => Promise<void>} body */
+function test(name, body) {
+  nodeTest(name, async context => {
     if (broken) return context.skip('an earlier test failed')
-    await play().catch(async error => {
+    await body().catch(async error => {
       broken = true
       const shown = await page.locator('main, dialog').last().innerText()
       console.log(`error: ${error.message}; the page shows: ${shown}`.replace(/\s+/g, ' '))
@@ -72,14 +72,14 @@ async function confirm(name) {
 
 test('a cluster is forgotten, and discovered again from one of its replicas', async () => {
   await page.locator('.cluster').waitFor()
-  await type(`forget ${there.servers[0].address}`)
+  await type(`forget ${env.servers[0].address}`)
   await confirm('Forget')
   await page.locator('.cluster').waitFor({ state: 'detached' })
   await page.getByRole('button', { name: 'Add a cluster' }).click()
-  await page.getByRole('dialog').getByLabel('Server').fill(there.servers[2].address)
+  await page.getByRole('dialog').getByLabel('Server').fill(env.servers[2].address)
   await page.getByLabel('Cluster name').fill('orders')
   await page.getByText('4 servers found').waitFor()
-  await picture(page, 'discover')
+  await screenshot(page, 'discover')
   await confirm('Add cluster')
   await page.getByRole('heading', { name: 'orders', exact: true }).waitFor()
   await page.getByRole('link', { name: 'Clusters' }).click()
@@ -110,25 +110,33 @@ async function type(words) {
 
 test('a healthy cluster is shown with its replication tree', async () => {
   await page.getByRole('heading', { name: 'All clusters are healthy' }).waitFor()
-  await picture(page, 'clusters')
+  await screenshot(page, 'clusters')
   await open(page.locator('.cluster'), 'orders')
-  await page.getByRole('treeitem', { name: there.servers[0].address }).and(page.locator('.primary')).waitFor()
-  assert.equal(await page.getByRole('treeitem').count(), there.servers.length)
-  assert.deepEqual(await hindrances(page), [])
+  await page.getByRole('treeitem', { name: env.servers[0].address }).and(page.locator('.primary')).waitFor()
+  assert.equal(await page.getByRole('treeitem').count(), env.servers.length)
+  assert.deepEqual(await accessibilityViolations(page), [])
 })
 
 test('the first view is small, and each module is preloaded and fetched once', async () => {
-  const tab = await visit(browser, there.nodes[0])
+  const tab = await visit(browser, env.nodes[0])
   await tab.locator('.cluster').waitFor()
-  const { bytes, asked, shown } = await tab.evaluate(() => {
+  const { bytes, paths, shown } = await tab.evaluate(() => {
     const all = /** @type {PerformanceResourceTiming[]} */ ([...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')])
     const paint = performance.getEntriesByName('first-contentful-paint')[0]
-    return { bytes: all.reduce((sum, one) => sum + one.transferSize, 0), asked: all.map(one => new URL(one.name).pathname), shown: paint?.startTime }
+    return { bytes: all.reduce((sum, one) => sum + one.transferSize, 0), paths: all.map(one => new URL(one.name).pathname), shown: paint?.startTime }
   })
   console.log(`first view: ${bytes} bytes, ${shown?.toFixed(0)} ms`)
   assert.ok(bytes < 150_000, `${bytes} bytes`)
-  assert.deepEqual(asked.filter(path => path.endsWith('.js')), ['/page/main.js'])
-  assert.deepEqual(tab.wrong, [])
+  const linked = await tab.evaluate(() => [...document.querySelectorAll('script[src], link[rel=modulepreload]')].map(tag => `/${tag.getAttribute('src') ?? tag.getAttribute('href')}`))
+  assert.deepEqual(paths.filter(path => path.endsWith('.js')).sort(), linked.sort())
+  // After a reload, every module is revalidated and none is transferred again.
+  await tab.reload()
+  await tab.locator('.cluster').waitFor()
+  const transferred = await tab.evaluate(() => /** @type {PerformanceResourceTiming[]} */ (performance.getEntriesByType('resource'))
+    .filter(entry => entry.name.endsWith('.js')).map(entry => entry.transferSize))
+  // Resource Timing reports a fixed 300 bytes for a 304 response.
+  assert.deepEqual(transferred, linked.map(() => 300))
+  assert.deepEqual(tab.errors, [])
   await tab.close()
 })
 
@@ -136,23 +144,23 @@ test('a refused operation shows the reason and cannot be confirmed', async () =>
   await page.getByRole('button', { name: 'Force failover' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.locator('.refusal').first().waitFor()
-  await picture(page, 'refused')
+  await screenshot(page, 'refused')
   assert.ok(await dialog.getByRole('button', { name: 'Fail over now' }).isDisabled())
-  assert.deepEqual(await hindrances(page), [])
+  assert.deepEqual(await accessibilityViolations(page), [])
   await dialog.getByRole('button', { name: 'Cancel' }).click()
 })
 
 test('a replica can be dragged below another one, but not below its own replica', async () => {
-  const [, upper, , lower] = there.servers.map(({ address }) => address)
+  const [, upper, , lower] = env.servers.map(({ address }) => address)
   const dialog = page.getByRole('dialog')
   await drag(lower, upper)
   await dialog.getByText(`replicate from ${upper}`).waitFor()
-  await picture(page, 'moving')
+  await screenshot(page, 'moving')
   await confirm('Move')
   await page.getByRole('treeitem', { name: lower }).and(page.locator('[aria-level="3"]')).waitFor()
   // The move locks the servers until it is done, which would cause a different refusal below.
   await page.getByRole('status').getByText('Done: move').waitFor()
-  await picture(page, 'moved')
+  await screenshot(page, 'moved')
   await drag(upper, lower)
   await dialog.locator('.refusal strong').getByText('cannot replicate').waitFor()
   await dialog.getByRole('button', { name: 'Cancel' }).click()
@@ -189,12 +197,12 @@ async function dragOnce(server, onto) {
 }
 
 test('a switchover shows its plan, and happens once it is confirmed', async () => {
-  const next = there.servers[1].address
+  const next = env.servers[1].address
   await open(page.getByRole('treeitem', { name: next }), next)
   await page.getByRole('button', { name: 'Promote to primary' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByText('Steps').waitFor()
-  await picture(page, 'plan')
+  await screenshot(page, 'plan')
   await confirm('Switch over')
   await page.getByRole('heading', { name: `${next} took over` }).waitFor()
   await page.getByRole('link', { name: '←' }).click()
@@ -204,7 +212,7 @@ test('a switchover shows its plan, and happens once it is confirmed', async () =
 /** Returns the server that the tree shows as the primary. */
 async function primary() {
   const address = await page.locator('.server.primary').getAttribute('data-address')
-  return there.servers.find(server => server.address === address) ?? assert.fail(`${address} is not a known server`)
+  return env.servers.find(server => server.address === address) ?? assert.fail(`${address} is not a known server`)
 }
 
 test('draining a primary switches over first, and the server can be returned to service', async () => {
@@ -214,7 +222,7 @@ test('draining a primary switches over first, and the server can be returned to 
   await page.getByRole('button', { name: 'Drain' }).click()
   await dialog.getByLabel('Reason').fill('a new disk')
   await dialog.getByText('Steps').waitFor()
-  await picture(page, 'drain')
+  await screenshot(page, 'drain')
   await confirm('Drain')
   await page.getByRole('button', { name: 'Return to service' }).click()
   await confirm('Return to service')
@@ -229,11 +237,11 @@ test('a failover is shown and can be acknowledged', async () => {
   const { pid, address } = await primary()
   process.kill(pid, 'SIGKILL')
   await page.getByText(`replaced ${address}`).first().waitFor()
-  await picture(page, 'repaired')
+  await screenshot(page, 'repaired')
   await page.getByRole('link', { name: 'View details' }).click()
   await page.getByRole('heading', { name: 'Node verdicts' }).waitFor()
-  await picture(page, 'recovery')
-  assert.deepEqual(await hindrances(page), [])
+  await screenshot(page, 'recovery')
+  assert.deepEqual(await accessibilityViolations(page), [])
   await page.getByRole('button', { name: 'Acknowledge' }).click()
   await page.getByLabel('Comment').fill('<b>killed</b> by a test')
   await confirm('Acknowledge')
@@ -242,18 +250,18 @@ test('a failover is shown and can be acknowledged', async () => {
 
 test('a command typed into the palette opens its dialog', async () => {
   const dialog = page.getByRole('dialog')
-  await type(`downtime ${there.servers[3].address}`)
+  await type(`downtime ${env.servers[3].address}`)
   await dialog.getByLabel('Reason').fill('a new disk')
   await confirm('Begin downtime')
   await page.getByText('a new disk').first().waitFor({ state: 'attached' })
 })
 
 test('a banner appears when the node dies', async () => {
-  process.kill(there.processes[0], 'SIGKILL')
+  process.kill(env.processes[0], 'SIGKILL')
   await page.getByRole('alert').getByText('No connection to this node').waitFor()
-  const other = await visit(browser, there.nodes[1], { phone: true, dark: true })
+  const other = await visit(browser, env.nodes[1], { phone: true, dark: true })
   await other.locator('.cluster').waitFor()
-  await picture(other, 'phone')
-  assert.deepEqual(other.wrong, [])
-  assert.deepEqual(page.wrong, [])
+  await screenshot(other, 'phone')
+  assert.deepEqual(other.errors, [])
+  assert.deepEqual(page.errors, [])
 })

@@ -13,8 +13,8 @@ const KINDS = { js: 'text/javascript', css: 'text/css', svg: 'image/svg+xml', ht
 /** The Content-Security-Policy that a real node sends. */
 const POLICY = readFileSync(new URL('../page.rs', folder), 'utf8').match(/const POLICY: &str = "([^;]*(?:;[^"]*))"/)?.[1].replace(/\\\n\s*/g, '') ?? ''
 
-/** @param {number} number @param {object} [more] */
-export function member(number, more = {}) {
+/** @param {number} number @param {object} [overrides] */
+export function member(number, overrides = {}) {
   const primary = number === 1
   return {
     server: `00000000-0000-0000-0000-${String(number).padStart(12, '0')}`, address: `db${number}.example:3306`, version: '8.4.8', role: primary ? 'ROLE_PRIMARY' : 'ROLE_REPLICA',
@@ -25,20 +25,20 @@ export function member(number, more = {}) {
       age_ms: 40, fresh: true, read_only: !primary, writable: primary, lag_s: 0, receiver: primary ? '' : 'running', receiver_error: '', applier_running: !primary, applier_error: '',
       gtid_executed: '0c1a7a5e-0000-0000-0000-000000000001:1-481516', gtid_ahead: '', gtid_on: true, by_gtid: true, log_bin: true, log_replica_updates: true, binlog_format: 'ROW', filtered: false, dump_clients: [],
     },
-    ...more,
+    ...overrides,
   }
 }
 
 /** Returns a primary and its replicas; every tenth server is an intermediate source. @param {number} count */
 function members(count) {
-  const made = [member(1)]
+  const result = [member(1)]
   for (let number = 2; number <= count; number++) {
     const head = Math.floor(number / 10) * 10
     const below = head >= 10 && number !== head
-    if (number % 10 === 0 && number + 1 <= count) made.push(member(number, { role: 'ROLE_INTERMEDIATE' }))
-    else made.push(member(number, below ? { depth: 2, source_server: member(head).server, source: `db${head}.example:3306` } : {}))
+    if (number % 10 === 0 && number + 1 <= count) result.push(member(number, { role: 'ROLE_INTERMEDIATE' }))
+    else result.push(member(number, below ? { depth: 2, source_server: member(head).server, source: `db${head}.example:3306` } : {}))
   }
-  return made
+  return result
 }
 
 /** Returns the mock's state and its API handlers. Tests may modify both. @param {{ clusters?: number, servers?: number }} [size] */
@@ -49,14 +49,14 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
   })
   const all = Array.from({ length: clusters }, (_, index) => summary(index + 1))
   const facts = (/** @type {any} */ { cluster }) => {
-    const own = all.find(one => [one.cluster, one.alias].includes(cluster))
-    if (!own) throw { status: 404, reason: 'NOT_FOUND', text: `no cluster \`${cluster}\`` }
+    const found = all.find(one => [one.cluster, one.alias].includes(cluster))
+    if (!found) throw { status: 404, reason: 'NOT_FOUND', text: `no cluster \`${cluster}\`` }
     return {
-      ...own, primary_server: member(1).server, generation: 1, durability: { mode: 'async', acks: 0, ackers: [], why: '' }, members: state.members, problems: state.problems.filter(problem => problem.cluster === own.cluster),
+      ...found, primary_server: member(1).server, generation: 1, durability: { mode: 'async', acks: 0, ackers: [], why: '' }, members: state.members, problems: state.problems.filter(problem => problem.cluster === found.cluster),
       blocks: [], recoveries: { enabled: true, by: 'default', why: '' }, paused: [], log_index: 1,
     }
   }
-  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], events: any[], methods: Record<string, (asked: any) => any> }} */
+  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], events: any[], methods: Record<string, (incoming: any) => any> }} */
   const state = {
     clusters: all, members: members(servers), problems: [], recoveries: [],
     events: Array.from({ length: 40 }, (_, index) => event(index + 1, { time_unix_ms: now - 1000 * (40 - index) })),
@@ -71,50 +71,50 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
   return state
 }
 
-/** @param {number} index @param {object} [more] */
-export const event = (index, more = {}) => ({
-  index, part: 0, time_unix_ms: Date.now(), log_ms: index, kind: 'discovered', cluster: 'c1', server: '', recovery: 0, by: 'quorate', text: `discovered orders (event ${index})`, alias: 'orders', ...more,
+/** @param {number} index @param {object} [overrides] */
+export const event = (index, overrides = {}) => ({
+  index, part: 0, time_unix_ms: Date.now(), log_ms: index, kind: 'discovered', cluster: 'c1', server: '', recovery: 0, by: 'quorate', text: `discovered orders (event ${index})`, alias: 'orders', ...overrides,
 })
 
 /** @param {ReturnType<typeof fleet> | undefined} state @param {{ port?: number, node?: string }} [options] */
-export async function standIn(state, { port = 0, node } = {}) {
+export async function startMockNode(state, { port = 0, node } = {}) {
   /** @type {Set<import('node:http').ServerResponse>} */
   const watchers = new Set()
-  const server = createServer(async (asked, answer) => {
-    const url = new URL(asked.url ?? '/', 'http://here')
-    const say = (/** @type {number} */ status, /** @type {any} */ said) => answer.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(said))
+  const server = createServer(async (incoming, response) => {
+    const url = new URL(incoming.url ?? '/', 'http://here')
+    const respond = (/** @type {number} */ status, /** @type {any} */ payload) => response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(payload))
     if (url.pathname.startsWith('/api/') && node) {
-      const on = request(new URL(asked.url ?? '/', node), { method: asked.method, headers: { ...asked.headers, host: new URL(node).host, origin: node } }, got => {
-        answer.writeHead(got.statusCode ?? 500, got.headers)
-        got.pipe(answer)
+      const upstream = request(new URL(incoming.url ?? '/', node), { method: incoming.method, headers: { ...incoming.headers, host: new URL(node).host, origin: node } }, upstreamResponse => {
+        response.writeHead(upstreamResponse.statusCode ?? 500, upstreamResponse.headers)
+        upstreamResponse.pipe(response)
       })
-      on.on('error', () => answer.destroy())
-      answer.on('close', () => on.destroy())
-      return void asked.pipe(on)
+      upstream.on('error', () => response.destroy())
+      response.on('close', () => upstream.destroy())
+      return void incoming.pipe(upstream)
     }
     if (url.pathname === '/api/v1/events') {
-      answer.writeHead(200, { 'content-type': 'text/event-stream' }).write(':\n\n')
-      watchers.add(answer)
-      return void answer.on('close', () => watchers.delete(answer))
+      response.writeHead(200, { 'content-type': 'text/event-stream' }).write(':\n\n')
+      watchers.add(response)
+      return void response.on('close', () => watchers.delete(response))
     }
     if (url.pathname.startsWith('/api/v1/')) {
       const method = state?.methods[url.pathname.slice(8)]
-      if (!method) return say(404, { reason: 'NOT_FOUND', text: `the mock does not implement ${url.pathname}`, metadata: {} })
+      if (!method) return respond(404, { reason: 'NOT_FOUND', text: `the mock does not implement ${url.pathname}`, metadata: {} })
       let body = ''
-      for await (const part of asked) body += part
+      for await (const part of incoming) body += part
       try {
-        return say(200, method(body ? JSON.parse(body) : Object.fromEntries(url.searchParams)))
+        return respond(200, method(body ? JSON.parse(body) : Object.fromEntries(url.searchParams)))
       } catch (refused) {
-        return say(/** @type {any} */ (refused).status ?? 409, { metadata: {}, .../** @type {any} */ (refused) })
+        return respond(/** @type {any} */ (refused).status ?? 409, { metadata: {}, .../** @type {any} */ (refused) })
       }
     }
     const name = url.pathname === '/' ? 'index.html' : url.pathname.replace('/page/', '')
     const kind = KINDS[/** @type {keyof typeof KINDS} */ (name.split('.').pop())]
     try {
       const file = readFileSync(new URL(name, name.endsWith('.md') ? guide : folder))
-      answer.writeHead(200, { 'content-type': `${kind}; charset=utf-8`, 'content-security-policy': POLICY, 'cache-control': 'no-cache' }).end(file)
+      response.writeHead(200, { 'content-type': `${kind}; charset=utf-8`, 'content-security-policy': POLICY, 'cache-control': 'no-cache' }).end(file)
     } catch {
-      answer.writeHead(404).end()
+      response.writeHead(404).end()
     }
   })
   await new Promise(listening => server.listen(port, '127.0.0.1', () => listening(undefined)))
@@ -122,10 +122,10 @@ export async function standIn(state, { port = 0, node } = {}) {
   return {
     url: `http://127.0.0.1:${address.port}/`,
     port: address.port,
-    /** Records an event and sends it to all open event streams. @param {ReturnType<typeof event>} said */
-    happen(said) {
-      state?.events.push(said)
-      for (const watcher of watchers) watcher.write(`id: ${said.index}\ndata: ${JSON.stringify(said)}\n\n`)
+    /** Records an event and sends it to all open event streams. @param {ReturnType<typeof event>} payload */
+    emit(payload) {
+      state?.events.push(payload)
+      for (const watcher of watchers) watcher.write(`id: ${payload.index}\ndata: ${JSON.stringify(payload)}\n\n`)
     },
     close() {
       server.closeAllConnections()
@@ -136,6 +136,6 @@ export async function standIn(state, { port = 0, node } = {}) {
 
 if (process.argv[1] === new URL(import.meta.url).pathname) {
   const { values } = parseArgs({ options: { port: { type: 'string', default: '7399' }, clusters: { type: 'string', default: '12' }, servers: { type: 'string', default: '6' }, node: { type: 'string' } } })
-  const made = await standIn(fleet({ clusters: Number(values.clusters), servers: Number(values.servers) }), { port: Number(values.port), node: values.node })
-  console.log(made.url)
+  const result = await startMockNode(fleet({ clusters: Number(values.clusters), servers: Number(values.servers) }), { port: Number(values.port), node: values.node })
+  console.log(result.url)
 }

@@ -1,6 +1,6 @@
-// Makes src/web/page/preact.js, the one library of the page, and its licences from the versions that package-lock.json names.
-//   node vendor.mjs            writes them
-//   node vendor.mjs --check    says whether they are what would be written
+// Builds src/web/page/preact.js (the web UI's only library) and licences.txt from the versions in package-lock.json.
+//   node vendor.mjs            writes both files
+//   node vendor.mjs --check    fails if they are out of date
 import { build } from 'esbuild'
 import { readFileSync, writeFileSync } from 'node:fs'
 
@@ -31,7 +31,7 @@ for (const [name, text] of Object.entries(files)) {
   const file = new URL(name, page)
   if (!process.argv.includes('--check')) writeFileSync(file, text)
   else if (readFileSync(file, 'utf8') !== text) {
-    console.error(`src/web/page/${name} is not what \`npm run vendor\` makes`)
+    console.error(`src/web/page/${name} is out of date; run \`npm run vendor\``)
     process.exitCode = 1
   }
 }

@@ -5,16 +5,16 @@
 /** @typedef {keyof Services} Service */
 
 /** Request timeout. It must exceed the two seconds that a node waits for a leader before it reports that there is none. */
-const PATIENCE_MS = 8000
+const TIMEOUT_MS = 8000
 
 /** An error response from the node. */
 export class Refused extends Error {
-  /** @param {{ reason?: string, text?: string, metadata?: Record<string, string> }} said @param {number} status */
-  constructor(said, status) {
-    super(said.text || `the node returned HTTP status ${status}`)
+  /** @param {{ reason?: string, text?: string, metadata?: Record<string, string> }} body @param {number} status */
+  constructor(body, status) {
+    super(body.text || `the node returned HTTP status ${status}`)
     this.status = status
-    this.reason = said.reason ?? `HTTP_${status}`
-    this.metadata = said.metadata ?? {}
+    this.reason = body.reason ?? `HTTP_${status}`
+    this.metadata = body.metadata ?? {}
   }
 }
 
@@ -22,22 +22,22 @@ export class Refused extends Error {
 export class Unreachable extends Error {}
 
 /** @param {string} path @param {RequestInit} [options] */
-async function ask(path, options = {}) {
-  let answer, text
+async function request(path, options = {}) {
+  let response, text
   try {
-    answer = await fetch(path, { ...options, signal: AbortSignal.timeout(PATIENCE_MS), credentials: 'same-origin' })
-    text = await answer.text()
+    response = await fetch(path, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS), credentials: 'same-origin' })
+    text = await response.text()
   } catch {
     throw new Unreachable('This node is not responding.')
   }
-  let said
+  let body
   try {
-    said = JSON.parse(text)
+    body = JSON.parse(text)
   } catch {
-    throw new Refused({ text: text.slice(0, 300) }, answer.status)
+    throw new Refused({ text: text.slice(0, 300) }, response.status)
   }
-  if (!answer.ok) throw new Refused(said, answer.status)
-  return said
+  if (!response.ok) throw new Refused(body, response.status)
+  return body
 }
 
 /**
@@ -48,22 +48,22 @@ async function ask(path, options = {}) {
  * @returns {Promise<{ value: Services[S][M] extends [any, infer Answer] ? Answer : never, stale: boolean }>}
  */
 export async function read(service, method, fields = {}) {
-  const path = (/** @type {object} */ more) => {
-    const asked = new URLSearchParams(Object.entries({ ...fields, ...more }).map(([key, value]) => [key, String(value)]))
-    return `api/v1/${service}/${method}${asked.size ? `?${asked}` : ''}`
+  const path = (/** @type {object} */ extra) => {
+    const query = new URLSearchParams(Object.entries({ ...fields, ...extra }).map(([key, value]) => [key, String(value)]))
+    return `api/v1/${service}/${method}${query.size ? `?${query}` : ''}`
   }
   try {
-    return { value: await ask(path({})), stale: false }
+    return { value: await request(path({})), stale: false }
   } catch (error) {
     const leaderless = error instanceof Refused && ['NO_LEADER', 'NO_MAJORITY'].includes(error.reason)
     if (!leaderless || 'stale' in fields) throw error
-    return { value: await ask(path({ stale: true })), stale: true }
+    return { value: await request(path({ stale: true })), stale: true }
   }
 }
 
 /** Calls a method with POST. @param {Service} service @param {string} method @param {object} body @returns {Promise<any>} */
 export function change(service, method, body) {
-  return ask(`api/v1/${service}/${method}`, {
+  return request(`api/v1/${service}/${method}`, {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
     body: JSON.stringify(body),

@@ -2,134 +2,134 @@
 // refusal, and asks for confirmation.
 
 import { change, Refused as Refusal, requestId, Unreachable } from './api.js'
-import { lost } from './live.js'
+import { connectionLost } from './live.js'
 import { Jobs, PlanView, Refused } from './plan.js'
 import { html, useEffect, useRef, useState } from './preact.js'
-import { go } from './routes.js'
+import { navigate } from './routes.js'
 import { store } from './store.js'
 import { parseSpan } from './words.js'
 
 /** @import { Field } from './fields.js' */
-/** @import { Operation, Values, Way } from './operations.js' */
+/** @import { Operation, Values, RunContext } from './operations.js' */
 
-const asked = store(/** @type {Operation | undefined} */ (undefined))
-const said = store('')
+const currentOperation = store(/** @type {Operation | undefined} */ (undefined))
+const toast = store('')
 
 /** Opens the dialog. @param {Operation} operation */
-export const ask = operation => asked.set(operation)
+export const openDialog = operation => currentOperation.set(operation)
 
 /** Shows a short notification. @param {string} text */
-export const tell = text => said.set(text)
+export const showToast = text => toast.set(text)
 
-const TYPING_MS = 250
-const AGAIN_MS = 3000
-const TOLD_MS = 8000
+const DEBOUNCE_MS = 250
+const RETRY_MS = 3000
+const TOAST_MS = 8000
 
 /** The user's name for the audit log, kept in the browser's local storage. */
-const signature = {
+const userName = {
   get: () => localStorage.getItem('by') ?? '',
   set: (/** @type {string} */ name) => localStorage.setItem('by', name),
 }
 
 /** Returns a message about the first missing or invalid field. @param {Operation} operation @param {Values} values */
-function missing(operation, values) {
+function validate(operation, values) {
   for (const field of operation.fields) {
     const value = values[field.name]
-    if (field.needed && !value) return `${field.label} is required.`
-    if (field.kind === 'span' && value && parseSpan(value) === undefined) return `${field.label} must be a number with a unit, such as 30m, 2h or 1d.`
+    if (field.required && !value) return `${field.label} is required.`
+    if (field.kind === 'duration' && value && parseSpan(value) === undefined) return `${field.label} must be a number with a unit, such as 30m, 2h or 1d.`
   }
 }
 
 /** Previews the operation without changing anything. @param {Operation} operation @param {Values} values @param {string} by */
-async function look(operation, values, by) {
+async function dryRun(operation, values, by) {
   return operation.look ? operation.look(values, by) : send(operation, values, { validate_only: true, by })
 }
 
-/** Executes the operation. @param {Operation} operation @param {Values} values @param {Way} way */
-async function carry(operation, values, way) {
-  const named = operation.unchecked ? {} : { request_id: way.id }
-  return operation.carry ? operation.carry(values, way) : send(operation, values, { ...named, by: way.by })
+/** Executes the operation. @param {Operation} operation @param {Values} values @param {RunContext} context */
+async function execute(operation, values, context) {
+  const idFields = operation.unchecked ? {} : { request_id: context.id }
+  return operation.carry ? operation.carry(values, context) : send(operation, values, { ...idFields, by: context.by })
 }
 
-/** @param {Operation} operation @param {Values} values @param {object} more */
-function send({ call, body }, values, more) {
+/** @param {Operation} operation @param {Values} values @param {object} extra */
+function send({ call, body }, values, extra) {
   if (!call) throw new Error('the operation defines no API call')
-  return change(...call, { ...body?.(values), ...more })
+  return change(...call, { ...body?.(values), ...extra })
 }
 
-/** Returns whether a dry run was refused. @param {{ error?: Error, answer?: any }} tried @returns {boolean} */
-const refuses = ({ error, answer }) =>
-  !!error || answer?.plan?.blocked_by.length > 0 || answer?.blocked_by?.length > 0 || (answer?.parts?.every(refuses) ?? false)
+/** Returns whether a dry run was refused. @param {{ error?: Error, answer?: any }} preview @returns {boolean} */
+const isRefused = ({ error, answer }) =>
+  !!error || answer?.plan?.blocked_by.length > 0 || answer?.blocked_by?.length > 0 || (answer?.parts?.every(isRefused) ?? false)
 
 /** Returns whether a failed request may have taken effect. @param {unknown} error */
 const isUnknown = error => error instanceof Unreachable || (error instanceof Refusal && error.status === 504)
 
 export function Dialog() {
-  const operation = asked.use()
-  return html`${operation && html`<${Question} key=${operation} operation=${operation} />`}<${Told} />`
+  const operation = currentOperation.use()
+  return html`${operation && html`<${OperationDialog} key=${operation} operation=${operation} />`}<${Toast} />`
 }
 
-function Told() {
-  const text = said.use()
+function Toast() {
+  const text = toast.use()
   useEffect(() => {
-    const timer = text ? setTimeout(() => said.set(''), TOLD_MS) : undefined
+    const timer = text ? setTimeout(() => toast.set(''), TOAST_MS) : undefined
     return () => clearTimeout(timer)
   }, [text])
-  return html`<div class="told ${text ? 'open' : ''}" role="status">${text}</div>`
+  return html`<div class="toast ${text ? 'open' : ''}" role="status">${text}</div>`
 }
 
 /** @param {{ operation: Operation }} props */
-function Question({ operation }) {
+function OperationDialog({ operation }) {
   const frame = useRef(/** @type {HTMLDialogElement | null} */ (null))
   const id = useRef(requestId())
   const [values, setValues] = useState(operation.values)
-  const [by, setBy] = useState(signature.get)
-  const [tried, setTried] = useState(/** @type {{ answer?: any, error?: Error }} */ ({}))
-  const [doing, say] = useState('')
+  const [by, setBy] = useState(userName.get)
+  const [preview, setPreview] = useState(/** @type {{ answer?: any, error?: Error }} */ ({}))
+  const [progress, say] = useState('')
   const [refused, setRefused] = useState(/** @type {Error | undefined} */ (undefined))
-  const lacks = missing(operation, values)
+  const validationError = validate(operation, values)
   const state = JSON.stringify(values)
 
   useEffect(() => frame.current?.showModal(), [])
 
   useEffect(() => {
-    setTried({})
-    if (lacks || operation.unchecked) return
-    let over = false
-    const refresh = () => look(operation, values, by).then(answer => ({ answer }), error => ({ error })).then(now => {
-      if (over) return
-      setTried(now)
+    setPreview({})
+    if (validationError || operation.unchecked) return
+    let cancelled = false
+    const refresh = () => dryRun(operation, values, by).then(answer => ({ answer }), error => ({ error })).then(now => {
+      if (cancelled) return
+      setPreview(now)
       // The cause of a refusal may be temporary.
-      if (refuses(now)) timer = setTimeout(refresh, AGAIN_MS)
+      if (isRefused(now)) timer = setTimeout(refresh, RETRY_MS)
     })
-    let timer = setTimeout(refresh, values === operation.values ? 0 : TYPING_MS)
+    let timer = setTimeout(refresh, values === operation.values ? 0 : DEBOUNCE_MS)
     return () => {
-      over = true
+      cancelled = true
       clearTimeout(timer)
     }
   }, [state, refused])
 
-  const ready = !doing && !lacks && (operation.unchecked || tried.answer) && !refuses(tried)
-  const unknown = isUnknown(tried.error)
+  const ready = !progress && !validationError && (operation.unchecked || preview.answer) && !isRefused(preview)
+  const unknown = isUnknown(preview.error)
 
   /** @param {Event} event */
   async function confirm(event) {
     event.preventDefault()
     if (!ready && !unknown) return
     say('Submitting …')
-    signature.set(by)
+    userName.set(by)
     try {
-      const answer = await carry(operation, values, { id: id.current, by, say })
+      const answer = await execute(operation, values, { id: id.current, by, say })
       frame.current?.close()
-      tell(operation.ended ? `Started: ${operation.title}` : `Done: ${answer.effects?.join('; ') || answer.text || operation.title}`)
-      operation.ended?.(answer).then(tell, error => tell(`The outcome is unknown: ${error.message}`))
+      showToast(operation.ended ? `Started: ${operation.title}` : `Done: ${answer.effects?.join('; ') || answer.text || operation.title}`)
+      operation.ended?.(answer).then(showToast, error => showToast(`The outcome is unknown: ${error.message}`))
       const next = operation.after?.(answer)
-      if (next) go(next)
+      if (next) navigate(next)
     } catch (error) {
-      if (error instanceof Unreachable) lost()
+      if (error instanceof Unreachable) connectionLost()
       // If the change may have been applied, a retry must reuse the request id. After a refusal, use a new id
       // and repeat the dry run, because the cause may be temporary.
-      if (isUnknown(error)) setTried({ error: /** @type {Error} */ (error) })
+      if (isUnknown(error)) setPreview({ error: /** @type {Error} */ (error) })
       else {
         id.current = requestId()
         setRefused(/** @type {Error} */ (error))
@@ -138,24 +138,24 @@ function Question({ operation }) {
     }
   }
 
-  return html`<dialog ref=${frame} aria-labelledby="question" onClose=${() => asked.set(undefined)}>
+  return html`<dialog ref=${frame} aria-labelledby="question" onClose=${() => currentOperation.set(undefined)}>
     <form onSubmit=${confirm}>
       <h2 id="question">${operation.title}</h2>
       <p class="quiet">${operation.about}</p>
       ${operation.fields.map((field, index) => html`<${Input} field=${field} value=${values[field.name]} first=${index === 0}
         set=${(/** @type {any} */ value) => setValues(now => ({ ...now, [field.name]: value }))} />`)}
       <div class="answer" aria-live="polite">
-        ${refused && !doing && !tried.error && html`<p class="refusal"><strong>Failed:</strong> ${refused.message}</p>`}
-        ${lacks || doing ? html`<p class="quiet">${lacks || doing}</p>`
+        ${refused && !progress && !preview.error && html`<p class="refusal"><strong>Failed:</strong> ${refused.message}</p>`}
+        ${validationError || progress ? html`<p class="quiet">${validationError || progress}</p>`
           : unknown ? html`<p class="refusal"><strong>The outcome is unknown.</strong> It is safe to retry: the change is not applied twice.</p>`
-          : tried.error ? html`<${Why} error=${tried.error} />`
-          : tried.answer ? html`<${Outcome} answer=${tried.answer} />`
+          : preview.error ? html`<${ErrorMessage} error=${preview.error} />`
+          : preview.answer ? html`<${Outcome} answer=${preview.answer} />`
           : !operation.unchecked && html`<p class="quiet">Loading preview …</p>`}
       </div>
       <footer>
         <label class="by">Your name <input value=${by} placeholder="for the audit log" onInput=${(/** @type {any} */ event) => setBy(event.target.value)} /></label>
         <button type="button" onClick=${() => frame.current?.close()}>Cancel</button>
-        <button class=${operation.grave ? 'grave' : 'main'} disabled=${!ready && !unknown}>${unknown ? 'Retry' : operation.confirm}</button>
+        <button class=${operation.grave ? 'danger' : 'main'} disabled=${!ready && !unknown}>${unknown ? 'Retry' : operation.confirm}</button>
       </footer>
     </form>
   </dialog>`
@@ -180,7 +180,7 @@ function Input({ field, value, set, first }) {
 }
 
 /** @param {{ error: Error }} props */
-const Why = ({ error }) => html`<${Refused} refusal=${{ reason: error instanceof Refusal ? error.reason : '', text: error.message }} />`
+const ErrorMessage = ({ error }) => html`<${Refused} refusal=${{ reason: error instanceof Refusal ? error.reason : '', text: error.message }} />`
 
 /** Shows the dry run of each affected cluster. @param {{ parts: import('./work.js').Part[] }} props */
 const Parts = ({ parts }) => html`
@@ -188,7 +188,7 @@ const Parts = ({ parts }) => html`
   ${parts.map(({ name, told, answer, error }) => html`<section>
     ${parts.length > 1 && html`<h3>${name}</h3>`}
     ${told.map(text => html`<p>${text}</p>`)}
-    ${error ? html`<${Why} error=${error} />` : answer && html`<${Outcome} answer=${answer} />`}
+    ${error ? html`<${ErrorMessage} error=${error} />` : answer && html`<${Outcome} answer=${answer} />`}
   </section>`)}`
 
 /** @param {{ answer: any }} props */
@@ -196,11 +196,11 @@ function Outcome({ answer }) {
   if (answer.parts) return html`<${Parts} parts=${answer.parts} />`
   if (answer.jobs) return html`<${Jobs} operation=${answer} />`
   if (answer.plan || answer.steps) return html`<${PlanView} plan=${answer.plan ?? answer} />`
-  const said = [
+  const effects = [
     ...answer.effects ?? [],
     ...answer.members ? [`${answer.members.length} servers found: ${answer.members.map((/** @type {any} */ member) => member.address).join(', ')}`] : [],
     ...answer.acknowledged ? [`Acknowledges ${answer.acknowledged.length ? `recovery ${answer.acknowledged.join(', ')}` : 'nothing: no recovery is waiting for acknowledgement'}`] : [],
   ]
-  return html`<ul class="effects">${said.map(text => html`<li>${text}</li>`)}</ul>
+  return html`<ul class="effects">${effects.map(text => html`<li>${text}</li>`)}</ul>
     ${answer.warnings?.length > 0 && html`<ul class="warnings">${answer.warnings.map((/** @type {string} */ text) => html`<li>${text}</li>`)}</ul>`}`
 }

@@ -3,24 +3,24 @@
 import { read } from './api.js'
 
 /**
- * @typedef {{ name: string, label: string, hint?: string, needed?: boolean, kind?: 'text' | 'span' | 'check' | 'choice',
+ * @typedef {{ name: string, label: string, hint?: string, required?: boolean, kind?: 'text' | 'duration' | 'check' | 'choice',
  *   options?: () => Promise<{ value: string, label: string }[]> }} Field
  */
 
 /** @type {Field} */
-export const WHY = { name: 'why', label: 'Reason', hint: 'recorded in the audit log', needed: true }
+export const WHY = { name: 'why', label: 'Reason', hint: 'recorded in the audit log', required: true }
 /** @type {Field} */
-export const FOR = { name: 'for', label: 'Duration', hint: '30m, 2h, 1d', kind: 'span', needed: true }
+export const FOR = { name: 'for', label: 'Duration', hint: '30m, 2h, 1d', kind: 'duration', required: true }
 
-const CHOOSE = { value: '', label: 'Select …' }
+const PLACEHOLDER = { value: '', label: 'Select …' }
 const choice = (/** @type {string} */ value) => ({ value, label: value })
 
-/** Returns a field for choosing a new replication source. @param {string} cluster @param {string[]} but @returns {Field} */
-export const source = (cluster, but) => ({
-  name: 'below', label: 'New source', kind: 'choice', needed: true,
+/** Returns a field for choosing a new replication source. @param {string} cluster @param {string[]} excluded @returns {Field} */
+export const source = (cluster, excluded) => ({
+  name: 'below', label: 'New source', kind: 'choice', required: true,
   async options() {
     const { value } = await read('Topology', 'GetCluster', { cluster })
-    return [CHOOSE, ...value.members.filter(member => !but.includes(member.address)).map(member => choice(member.address))]
+    return [PLACEHOLDER, ...value.members.filter(member => !excluded.includes(member.address)).map(member => choice(member.address))]
   },
 })
 
@@ -35,10 +35,10 @@ export const successor = cluster => ({
 
 /** A field for choosing one of the datacenters that have servers. @type {Field} */
 export const DATACENTER = {
-  name: 'datacenter', label: 'Datacenter', kind: 'choice', needed: true,
+  name: 'datacenter', label: 'Datacenter', kind: 'choice', required: true,
   async options() {
     const { value } = await read('Topology', 'ListClusters', { whole: true })
     const names = new Set(value.whole.flatMap(cluster => cluster.members.map(member => member.datacenter)))
-    return [CHOOSE, ...[...names].filter(Boolean).sort().map(choice)]
+    return [PLACEHOLDER, ...[...names].filter(Boolean).sort().map(choice)]
   },
 }

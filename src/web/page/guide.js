@@ -10,12 +10,12 @@ const pages = new Map()
 
 /** @param {string} name */
 function page(name) {
-  const known = pages.get(name)
-  if (known) return known
-  const asked = fetch(`page/${name}`).then(answer => answer.ok ? answer.text() : Promise.reject(new Error(name)))
-  pages.set(name, asked)
-  asked.catch(() => pages.delete(name))
-  return asked
+  const cached = pages.get(name)
+  if (cached) return cached
+  const pending = fetch(`page/${name}`).then(response => response.ok ? response.text() : Promise.reject(new Error(name)))
+  pages.set(name, pending)
+  pending.catch(() => pages.delete(name))
+  return pending
 }
 
 /** Renders bold, italics and code. Links become plain text, because the node does not serve their targets. @param {string} text @returns {(string | VNode)[]} */
@@ -48,21 +48,21 @@ export function Runbook({ code }) {
   const [open, setOpen] = useState(false)
   return html`<details class="runbook" onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>
     <summary>What to do</summary>
-    ${open && html`<${Text} name="problems.md" find=${section} word=${code} />`}
+    ${open && html`<${Text} name="problems.md" find=${section} term=${code} />`}
   </details>`
 }
 
 /** @param {{ reason: string }} props */
-export const Advice = ({ reason }) => html`<${Text} name="refusals.md" find=${row} word=${reason} quiet />`
+export const Advice = ({ reason }) => html`<${Text} name="refusals.md" find=${row} term=${reason} quiet />`
 
-/** @param {{ name: string, find: typeof section, word: string, quiet?: boolean }} props */
-function Text({ name, find, word, quiet }) {
+/** @param {{ name: string, find: typeof section, term: string, quiet?: boolean }} props */
+function Text({ name, find, term, quiet }) {
   const [text, setText] = useState(/** @type {string | undefined} */ (undefined))
   useEffect(() => {
-    let over = false
-    const say = (/** @type {string} */ said) => void (over || setText(said))
-    page(name).then(whole => say(find(whole, word) ?? (quiet ? '' : `There is no runbook for ${word}.`)), () => say(quiet ? '' : 'The runbook could not be loaded.'))
-    return () => void (over = true)
-  }, [name, word])
+    let cancelled = false
+    const show = (/** @type {string} */ found) => void (cancelled || setText(found))
+    page(name).then(content => show(find(content, term) ?? (quiet ? '' : `There is no runbook for ${term}.`)), () => show(quiet ? '' : 'The runbook could not be loaded.'))
+    return () => void (cancelled = true)
+  }, [name, term])
   return text ? html`<div class="guide-text">${markdown(text)}</div>` : null
 }

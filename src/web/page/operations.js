@@ -2,18 +2,18 @@
 // dialog.js runs them.
 
 import { FOR, source, successor, WHY } from './fields.js'
-import { to } from './routes.js'
+import { routeTo } from './routes.js'
 import { settled, work } from './work.js'
-import { counted, parseSpan } from './words.js'
+import { pluralize, parseSpan } from './words.js'
 
 /** @import { Services } from 'api' */
 /** @import { Field } from './fields.js' */
 /** @typedef {Record<string, any>} Values */
-/** @typedef {{ id: string, by: string, say: (text: string) => void }} Way The request id, the user's name, and a callback that shows progress. */
+/** @typedef {{ id: string, by: string, say: (text: string) => void }} RunContext The request id, the user's name, and a callback that shows progress. */
 /**
  * @typedef {{ title: string, about: string, confirm: string, grave?: boolean, fields: Field[], values: Values, unchecked?: boolean,
  *   call?: [service: keyof Services, method: string], body?: (values: Values) => object,
- *   look?: (values: Values, by: string) => Promise<any>, carry?: (values: Values, way: Way) => Promise<any>,
+ *   look?: (values: Values, by: string) => Promise<any>, carry?: (values: Values, way: RunContext) => Promise<any>,
  *   after?: (answer: any) => string, ended?: (answer: any) => Promise<string> }} Operation
  *   An operation is either one API call (`call` and `body`), or has its own dry run (`look`) and action (`carry`).
  *   `about` is the description and `confirm` the button label. `grave` styles the button as dangerous. `unchecked` means that
@@ -21,22 +21,22 @@ import { counted, parseSpan } from './words.js'
  *   response, and returns a message about its outcome.
  */
 
-/** @import { Operation as Arranged } from 'api' */
+/** @import { Operation as TopologyOperation } from 'api' */
 
-/** Waits for a topology operation and returns a message about its outcome. @param {Arranged} started */
-async function arranged(started) {
-  const now = await settled(started)
-  return now.state === 'done' || !now.id ? `Done: ${now.wish}` : `Not completed (${now.state}): ${now.wish}. ${now.why}`
+/** Waits for a topology operation and returns a message about its outcome. @param {TopologyOperation} started */
+async function awaitOutcome(started) {
+  const finished = await settled(started)
+  return finished.state === 'done' || !finished.id ? `Done: ${finished.wish}` : `Not completed (${finished.state}): ${finished.wish}. ${finished.why}`
 }
 
 /** Returns the API call of an operation that changes the replication topology. @param {(values: Values) => object} body @returns {Pick<Operation, 'call' | 'body' | 'ended'>} */
-const topologyChange = body => ({ call: ['Arrange', 'Arrange'], body, ended: arranged })
+const topologyChange = body => ({ call: ['Arrange', 'Arrange'], body, ended: awaitOutcome })
 
 /** @type {Record<string, (about: Values) => Operation>} */
 export const operations = {
   ...work,
 
-  switchover: ({ cluster, name = cluster, to: wish = '', kill_writers = false }) => ({
+  switchover: ({ cluster, name = cluster, to: candidate = '', kill_writers = false }) => ({
     title: `Switch over ${name}`,
     about: 'Replaces a healthy primary without losing any writes. The old primary becomes a replica. Writes pause for about 40 ms.',
     confirm: 'Switch over',
@@ -45,13 +45,13 @@ export const operations = {
       { name: 'kill_writers', label: 'Kill client sessions that would block the switchover', kind: 'check' },
       { name: 'prepared_xa', label: 'Proceed despite a prepared XA transaction', kind: 'check' },
     ],
-    values: { to: wish, kill_writers },
+    values: { to: candidate, kill_writers },
     call: ['Recovery', 'Switchover'],
     body: ({ to, kill_writers, prepared_xa }) => ({ cluster, to, kill_writers, ...(prepared_xa && { waive: ['WAIVER_PREPARED_XA'] }) }),
-    after: answer => to('recovery', answer.recovery.id),
+    after: answer => routeTo('recovery', answer.recovery.id),
   }),
 
-  failover: ({ cluster, name = cluster, to: wish = '', waive = [] }) => ({
+  failover: ({ cluster, name = cluster, to: candidate = '', waive = [] }) => ({
     title: `Force a failover of ${name}`,
     about: 'Use this if the primary is dead but the nodes cannot confirm it. To replace a healthy primary, use a switchover, which loses no data.',
     confirm: 'Fail over now',
@@ -63,40 +63,40 @@ export const operations = {
       { name: 'WAIVER_DISABLED', label: 'Proceed despite disabled recoveries, downtime or maintenance', kind: 'check' },
       { name: 'WAIVER_LOSS', label: 'Proceed even if writes will or may be lost', kind: 'check' },
     ],
-    values: { to: wish, ...Object.fromEntries(waive.map((/** @type {string} */ rule) => [`WAIVER_${rule.toUpperCase()}`, true])) },
+    values: { to: candidate, ...Object.fromEntries(waive.map((/** @type {string} */ rule) => [`WAIVER_${rule.toUpperCase()}`, true])) },
     call: ['Recovery', 'Failover'],
     body: ({ to, ...rules }) => ({ cluster, to, waive: Object.keys(rules).filter(rule => rule.startsWith('WAIVER_') && rules[rule]) }),
-    after: answer => to('recovery', answer.recovery.id),
+    after: answer => routeTo('recovery', answer.recovery.id),
   }),
 
   move: ({ cluster, name = cluster, servers, below = '' }) => ({
-    title: `Move ${servers.length === 1 ? servers[0] : counted(servers.length, 'server')} of ${name}`,
+    title: `Move ${servers.length === 1 ? servers[0] : pluralize(servers.length, 'server')} of ${name}`,
     about: 'Changes the replication source. A moved server keeps its own replicas.',
     confirm: 'Move',
     fields: [source(cluster, servers)],
     values: { below },
-    ...wish(({ below }) => ({ below: { servers, target: below } })),
+    ...topologyChange(({ below }) => ({ below: { servers, target: below } })),
   }),
   clear: ({ server }) => ({
     title: `Move the replicas of ${server} away`,
     about: 'Moves the replicas up to the source of this server, so that the server can be taken out of service.',
     confirm: 'Move replicas',
     fields: [], values: {},
-    ...wish(() => ({ drain: { servers: [server] } })),
+    ...topologyChange(() => ({ drain: { servers: [server] } })),
   }),
   swap: ({ server }) => ({
     title: `Swap ${server} with its source`,
     about: 'This server takes the place of its source, which becomes its replica.',
     confirm: 'Swap',
     fields: [], values: {},
-    ...wish(() => ({ swap: server })),
+    ...topologyChange(() => ({ swap: server })),
   }),
   regroup: ({ server }) => ({
     title: `Regroup the replicas of ${server}`,
     about: 'The best replica becomes the source of the others, and is then the only direct replica of this server.',
     confirm: 'Regroup',
     fields: [], values: {},
-    ...wish(() => ({ regroup: server })),
+    ...topologyChange(() => ({ regroup: server })),
   }),
   semiSync: ({ cluster, name = cluster, acks = '1' }) => ({
     title: `Semi-sync of ${name}`,
@@ -104,28 +104,28 @@ export const operations = {
     confirm: 'Apply',
     fields: [{ name: 'acks', label: 'Replicas that each commit waits for', kind: 'choice', options: async () => ['0', '1', '2', '3'].map(value => ({ value, label: value === '0' ? 'none: semi-sync off' : value })) }],
     values: { acks: String(acks) },
-    ...wish(({ acks }) => ({ semi_sync: { cluster, acks: Number(acks) } })),
+    ...topologyChange(({ acks }) => ({ semi_sync: { cluster, acks: Number(acks) } })),
   }),
   detach: ({ server }) => ({
     title: `Detach ${server}`,
     about: 'The server applies its relay log and then stops replicating until it is attached again.',
     confirm: 'Detach',
     fields: [], values: {},
-    ...wish(() => ({ detach: { servers: [server] } })),
+    ...topologyChange(() => ({ detach: { servers: [server] } })),
   }),
   attach: ({ server }) => ({
     title: `Attach ${server}`,
     about: 'The server resumes replication from its previous source.',
     confirm: 'Attach',
     fields: [], values: {},
-    ...wish(() => ({ attach: { servers: [server] } })),
+    ...topologyChange(() => ({ attach: { servers: [server] } })),
   }),
 
   acknowledge: ({ recovery, cluster, name, all, comment = '' }) => ({
     title: recovery ? `Acknowledge recovery ${recovery}` : `Acknowledge the recoveries ${all ? 'of all clusters' : `of ${name ?? cluster}`}`,
     about: 'Records that you have reviewed the recovery and ends its cooldown, so that the next failure is handled automatically.',
     confirm: 'Acknowledge',
-    fields: [{ name: 'comment', label: 'Comment', hint: 'cause of the failure, or what was done', needed: true }],
+    fields: [{ name: 'comment', label: 'Comment', hint: 'cause of the failure, or what was done', required: true }],
     values: { comment },
     call: ['Recovery', 'Acknowledge'],
     body: ({ comment }) => ({ comment, ...recovery ? { recovery } : all ? { all: true } : { cluster } }),
@@ -172,7 +172,7 @@ export const operations = {
     about: enabled ? 'Failures are handled automatically again.' : 'No failure is handled automatically until recovery is enabled again. Manual operations remain available.',
     confirm: enabled ? 'Enable' : 'Disable',
     grave: !enabled,
-    fields: [{ ...WHY, needed: !enabled }],
+    fields: [{ ...WHY, required: !enabled }],
     values: { why },
     call: ['Operations', 'SetRecoveries'],
     body: ({ why }) => ({ cluster, enabled, why }),
@@ -184,7 +184,7 @@ export const operations = {
     confirm: 'Set rule',
     fields: [
       { name: 'rule', label: 'Rule', kind: 'choice', options: async () => ['must', 'prefer', 'neutral', 'prefer_not', 'must_not'].map(value => ({ value, label: value.replace('_', ' ') })) },
-      { name: 'for', label: 'Duration', hint: 'leave empty for no expiry', kind: 'span' },
+      { name: 'for', label: 'Duration', hint: 'leave empty for no expiry', kind: 'duration' },
     ],
     values: { rule, for: time },
     call: ['Operations', 'SetPromotionRule'],
@@ -206,14 +206,14 @@ export const operations = {
     about: 'Enter any server of the cluster. Its sources and replicas are discovered from there. Replication is not changed.',
     confirm: 'Add cluster',
     fields: [
-      { name: 'address', label: 'Server', hint: 'db1.example:3306', needed: true },
+      { name: 'address', label: 'Server', hint: 'db1.example:3306', required: true },
       { name: 'alias', label: 'Cluster name', hint: 'orders' },
       { name: 'take_over', label: 'Take over the cluster if another Quorate group manages it', kind: 'check' },
     ],
     values: { address, alias, take_over },
     call: ['Topology', 'Discover'],
     body: values => values,
-    after: answer => to('cluster', answer.alias || answer.cluster),
+    after: answer => routeTo('cluster', answer.alias || answer.cluster),
   }),
 
   alias: ({ cluster, name = cluster, alias = '' }) => ({
@@ -224,7 +224,7 @@ export const operations = {
     values: { alias },
     call: ['Topology', 'SetAlias'],
     body: ({ alias }) => ({ cluster, alias }),
-    after: () => to('cluster', cluster),
+    after: () => routeTo('cluster', cluster),
   }),
 
   forget: ({ cluster, name = cluster, server }) => ({
@@ -235,14 +235,14 @@ export const operations = {
     fields: [], values: {},
     call: ['Topology', server ? 'ForgetServer' : 'ForgetCluster'],
     body: () => server ? { server } : { cluster },
-    after: () => server ? '' : to(''),
+    after: () => server ? '' : routeTo(''),
   }),
 
   policy: ({ version = 0, settings }) => ({
-    title: `Change ${counted(settings.length, 'setting')} of the policy`,
+    title: `Change ${pluralize(settings.length, 'setting')} of the policy`,
     about: 'The change applies to all nodes immediately.',
     confirm: 'Save',
-    fields: settings.map((/** @type {{ key: string }} */ { key }) => ({ name: key, label: key, needed: true })),
+    fields: settings.map((/** @type {{ key: string }} */ { key }) => ({ name: key, label: key, required: true })),
     values: Object.fromEntries(settings.map((/** @type {{ key: string, value: string }} */ { key, value }) => [key, value])),
     call: ['Policy', 'SetPolicy'],
     body: values => ({ version, settings: Object.entries(values).map(([key, value]) => ({ key, value })) }),

@@ -2,15 +2,15 @@
 
 import { read } from './api.js'
 import { html, useEffect, useRef, useState } from './preact.js'
-import { go, to } from './routes.js'
+import { navigate, routeTo } from './routes.js'
 import { store } from './store.js'
-import { parse, verbs } from './verbs.js'
+import { parse, commands } from './commands.js'
 import { nameOf } from './words.js'
 
-/** @typedef {{ text: string, about: string, run?: () => void, complete?: string }} Offer */
+/** @typedef {{ text: string, about: string, run?: () => void, complete?: string }} Suggestion */
 
 const typed = store(/** @type {string | undefined} */ (undefined))
-const MOST = 12
+const MAX_SUGGESTIONS = 12
 
 /** @param {string} [text] */
 export const openPalette = (text = '') => typed.set(text)
@@ -19,60 +19,60 @@ export const openPalette = (text = '') => typed.set(text)
 async function names() {
   const [view, cluster] = location.hash.replace(/^#\/?/, '').split('/').map(decodeURIComponent)
   const clusters = read('Topology', 'ListClusters').then(({ value }) => value.clusters.map(nameOf), () => [])
-  const near = ['cluster', 'plan', 'server'].includes(view) && cluster
-  const servers = near ? read('Topology', 'GetCluster', { cluster }).then(({ value }) => value.members.map(member => member.address), () => []) : []
+  const inCluster = ['cluster', 'plan', 'server'].includes(view) && cluster
+  const servers = inCluster ? read('Topology', 'GetCluster', { cluster }).then(({ value }) => value.members.map(member => member.address), () => []) : []
   return { clusters: await clusters, servers: await servers }
 }
 
-/** @param {string} text @param {{ clusters: string[], servers: string[] }} known @returns {Offer[]} */
-export function offers(text, known) {
-  const said = parse(text)
-  const verb = verbs.find(verb => verb.name === said.verb)
-  if (verb && /\s/.test(text.trimStart())) {
-    const begun = /\s$/.test(text) ? '' : said.words[0] ?? ''
-    const open = verb.takes && said.words.length <= 1 && !Object.keys(said.options).length
-    const fitting = open ? (verb.takes === 'server' ? known.servers : known.clusters).filter(name => name !== begun && name.includes(begun)) : []
-    const whole = { text: text.trim(), about: `${verb.about}   ${verb.form}`, run: () => verb.run(said) }
-    const completed = fitting.map(name => ({ text: `${verb.name} ${name}`, about: '', run: () => verb.run({ ...said, words: [name] }) }))
-    return (open && !begun ? completed : [whole, ...completed]).slice(0, MOST)
+/** @param {string} text @param {{ clusters: string[], servers: string[] }} known @returns {Suggestion[]} */
+export function suggestions(text, known) {
+  const parsed = parse(text)
+  const command = commands.find(command => command.name === parsed.command)
+  if (command && /\s/.test(text.trimStart())) {
+    const prefix = /\s$/.test(text) ? '' : parsed.words[0] ?? ''
+    const open = command.takes && parsed.words.length <= 1 && !Object.keys(parsed.options).length
+    const matching = open ? (command.takes === 'server' ? known.servers : known.clusters).filter(name => name !== prefix && name.includes(prefix)) : []
+    const asTyped = { text: text.trim(), about: `${command.about}   ${command.usage}`, run: () => command.run(parsed) }
+    const completed = matching.map(name => ({ text: `${command.name} ${name}`, about: '', run: () => command.run({ ...parsed, words: [name] }) }))
+    return (open && !prefix ? completed : [asTyped, ...completed]).slice(0, MAX_SUGGESTIONS)
   }
-  const word = said.verb.toLowerCase()
-  const clusters = !word ? [] : known.clusters.filter(name => name.toLowerCase().includes(word)).map(name => ({ text: name, about: 'cluster', run: () => go(to('cluster', name)) }))
-  const fitting = verbs.filter(verb => verb.name.includes(word)).sort((a, b) => Number(b.name.startsWith(word)) - Number(a.name.startsWith(word)))
-    .map(verb => ({ text: `${verb.name} ${verb.form}`.trim(), about: verb.about, ...verb.form && !verb.form.startsWith('[') ? { complete: `${verb.name} ` } : { run: () => verb.run(said) } }))
-  return [...clusters.slice(0, 6), ...fitting].slice(0, word ? MOST : verbs.length)
+  const word = parsed.command.toLowerCase()
+  const clusters = !word ? [] : known.clusters.filter(name => name.toLowerCase().includes(word)).map(name => ({ text: name, about: 'cluster', run: () => navigate(routeTo('cluster', name)) }))
+  const matching = commands.filter(command => command.name.includes(word)).sort((a, b) => Number(b.name.startsWith(word)) - Number(a.name.startsWith(word)))
+    .map(command => ({ text: `${command.name} ${command.usage}`.trim(), about: command.about, ...command.usage && !command.usage.startsWith('[') ? { complete: `${command.name} ` } : { run: () => command.run(parsed) } }))
+  return [...clusters.slice(0, 6), ...matching].slice(0, word ? MAX_SUGGESTIONS : commands.length)
 }
 
 export function Palette() {
   const text = typed.use()
-  return text === undefined ? null : html`<${Open} text=${text} />`
+  return text === undefined ? null : html`<${PaletteDialog} text=${text} />`
 }
 
 /** @param {{ text: string }} props */
-function Open({ text }) {
+function PaletteDialog({ text }) {
   const frame = useRef(/** @type {HTMLDialogElement | null} */ (null))
-  const [known, know] = useState(/** @type {{ clusters: string[], servers: string[] }} */ ({ clusters: [], servers: [] }))
-  const [at, setAt] = useState(0)
-  const found = offers(text, known)
-  const chosen = Math.min(at, found.length - 1)
+  const [known, setKnown] = useState(/** @type {{ clusters: string[], servers: string[] }} */ ({ clusters: [], servers: [] }))
+  const [cursor, setCursor] = useState(0)
+  const found = suggestions(text, known)
+  const chosen = Math.min(cursor, found.length - 1)
 
   useEffect(() => {
     frame.current?.showModal()
-    names().then(know)
+    names().then(setKnown)
   }, [])
 
-  const take = (/** @type {Offer | undefined} */ offer) => {
-    if (!offer) return
-    if (offer.complete) return typed.set(offer.complete)
+  const accept = (/** @type {Suggestion | undefined} */ suggestion) => {
+    if (!suggestion) return
+    if (suggestion.complete) return typed.set(suggestion.complete)
     frame.current?.close()
-    offer.run?.()
+    suggestion.run?.()
   }
   /** @param {KeyboardEvent} event */
   const key = event => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key]
-    if (step) setAt((chosen + step + found.length) % found.length)
+    if (step) setCursor((chosen + step + found.length) % found.length)
     else if (event.key === 'Tab' && found[chosen]) typed.set(found[chosen].complete ?? `${found[chosen].text} `)
-    else if (event.key === 'Enter') take(found[chosen])
+    else if (event.key === 'Enter') accept(found[chosen])
     else return
     event.preventDefault()
   }
@@ -80,10 +80,10 @@ function Open({ text }) {
   return html`<dialog ref=${frame} class="palette" aria-label="Command" onClose=${() => typed.set(undefined)} onClick=${(/** @type {Event} */ event) => event.target === frame.current && frame.current?.close()}>
     <input autofocus role="combobox" aria-expanded="true" aria-controls="offers" aria-activedescendant=${found.length ? `offer-${chosen}` : undefined} aria-label="Cluster or command"
       placeholder="Cluster or command, e.g. switchover CLUSTER --to SERVER" autocomplete="off" spellcheck=${false} value=${text} onKeyDown=${key}
-      onInput=${(/** @type {any} */ event) => { setAt(0); typed.set(event.target.value) }} />
+      onInput=${(/** @type {any} */ event) => { setCursor(0); typed.set(event.target.value) }} />
     <ul id="offers" role="listbox" aria-label="Commands">
-      ${found.map((offer, index) => html`<li id=${`offer-${index}`} role="option" aria-selected=${index === chosen} onClick=${() => take(offer)}>
-        <span class="name">${offer.text}</span> <span class="quiet">${offer.about}</span>
+      ${found.map((suggestion, index) => html`<li id=${`offer-${index}`} role="option" aria-selected=${index === chosen} onClick=${() => accept(suggestion)}>
+        <span class="name">${suggestion.text}</span> <span class="quiet">${suggestion.about}</span>
       </li>`)}
     </ul>
   </dialog>`

@@ -4,12 +4,12 @@
 import { useEffect, useState } from './preact.js'
 
 /** @param {...(string | number)} parts */
-export const to = (...parts) => `#/${parts.map(part => encodeURIComponent(part)).join('/')}`
+export const routeTo = (...parts) => `#/${parts.map(part => encodeURIComponent(part)).join('/')}`
 
 /** @param {string} href */
-export const go = href => void (location.hash = href)
+export const navigate = href => void (location.hash = href)
 
-const here = () => location.hash.replace(/^#\/?/, '').split('/').map(part => {
+const currentRoute = () => location.hash.replace(/^#\/?/, '').split('/').map(part => {
   try {
     return decodeURIComponent(part)
   } catch {
@@ -19,10 +19,10 @@ const here = () => location.hash.replace(/^#\/?/, '').split('/').map(part => {
 
 /** Returns the segments of the current route; the overview is `['']`. */
 export function useRoute() {
-  const [parts, set] = useState(here)
+  const [parts, set] = useState(currentRoute)
   useEffect(() => {
     const changed = () => {
-      set(here())
+      set(currentRoute())
       scrollTo(0, 0)
     }
     addEventListener('hashchange', changed)

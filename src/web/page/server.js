@@ -1,31 +1,31 @@
 // The server view: its properties, its recent events and the available actions.
 
-import { Trouble } from './cluster.js'
-import { ask } from './dialog.js'
-import { Lines } from './happened.js'
+import { ProblemCard } from './cluster.js'
+import { openDialog } from './dialog.js'
+import { EventList } from './events.js'
 import { useLive } from './live.js'
 import { operations } from './operations.js'
 import { html } from './preact.js'
 import { useRead } from './reads.js'
-import { to } from './routes.js'
+import { routeTo } from './routes.js'
 import { lag, remarks } from './tree.js'
-import { nameOf, plain, span } from './words.js'
+import { nameOf, enumLabel, formatDuration } from './words.js'
 
 /** @import { Member } from 'api' */
 
 /** Returns the properties to show. An unknown value is `undefined`, never false or zero. @param {Member} member @returns {[string, string | number | undefined][]} */
-function facts(member) {
+function properties(member) {
   const live = member.live
-  const yes = (/** @type {boolean | undefined} */ value) => value === undefined ? undefined : value ? 'yes' : 'no'
+  const yesNo = (/** @type {boolean | undefined} */ value) => value === undefined ? undefined : value ? 'yes' : 'no'
   return [
-    ['Role', plain(member.role)],
+    ['Role', enumLabel(member.role)],
     ['Replicates from', member.source],
     ['Replication lag', lag(member)],
     ['Lag measured by', live?.lag_by && [live.lag_by === 'server' ? 'the server itself' : live.lag_by, live.lag_by_why].filter(Boolean).join(': ')],
-    ['Writable', yes(live?.writable)],
+    ['Writable', yesNo(live?.writable)],
     ['IO thread', live && [live.receiver, live.receiver_error].filter(Boolean).join(': ')],
     ['SQL thread', live?.applier_running === undefined ? undefined : live.applier_running ? 'running' : `stopped${live.applier_error && `: ${live.applier_error}`}`],
-    ['State', member.state === 'MEMBER_STATE_NORMAL' ? undefined : `${plain(member.state)}: ${member.state_text}`],
+    ['State', member.state === 'MEMBER_STATE_NORMAL' ? undefined : `${enumLabel(member.state)}: ${member.state_text}`],
     ['Pending fence or rejoin', member.standing_order],
     ['Promotion rule', member.promotion_rule.replace('_', ' ')],
     ['Datacenter', member.datacenter],
@@ -40,7 +40,7 @@ function facts(member) {
     ['Errant GTIDs', live?.gtid_ahead],
     ['Server id', member.server_id],
     ['Identity', member.server],
-    ['Last probe', member.last_attempt && `${member.last_attempt}${member.last_attempt_age_ms === undefined ? '' : `, ${span(member.last_attempt_age_ms)} ago`}`],
+    ['Last probe', member.last_attempt && `${member.last_attempt}${member.last_attempt_age_ms === undefined ? '' : `, ${formatDuration(member.last_attempt_age_ms)} ago`}`],
   ]
 }
 
@@ -48,42 +48,42 @@ function facts(member) {
 export function Server({ cluster, address }) {
   const { value, error } = useRead('Topology', 'GetCluster', { cluster }, { every: 1000, on: event => event.alias === cluster || event.cluster === cluster })
   const { events } = useLive()
-  if (!value) return html`<p class="quiet">${error?.message ?? 'Looking …'}</p>`
-  const back = html`<p><a href=${to('cluster', nameOf(value))}>← ${nameOf(value)}</a></p>`
+  if (!value) return html`<p class="quiet">${error?.message ?? 'Loading …'}</p>`
+  const back = html`<p><a href=${routeTo('cluster', nameOf(value))}>← ${nameOf(value)}</a></p>`
   const member = value.members.find(member => [member.address, member.server].includes(address))
   if (!member) return html`${back}<h1>${address}</h1><p>This server is not a member of ${nameOf(value)}.</p>`
 
   const server = member.address, replicas = value.members.filter(other => other.source_server === member.server).length
-  const about = { cluster: value.cluster, name: nameOf(value) }
+  const scope = { cluster: value.cluster, name: nameOf(value) }
   const changed = ['MEMBER_STATE_CHANGED', 'MEMBER_STATE_QUARANTINED'].includes(member.state)
   return html`${back}
     <header class="title">
       <h1 class="name">${server}</h1>
-      <p class="quiet">${plain(member.role)}${remarks(member).map(text => `, ${text}`)}</p>
+      <p class="quiet">${enumLabel(member.role)}${remarks(member).map(text => `, ${text}`)}</p>
       <p class="actions">
         ${member.role !== 'ROLE_PRIMARY' && html`
-          <button onClick=${() => ask(operations.switchover({ ...about, to: server }))}>Promote to primary</button>
-          <button onClick=${() => ask(operations.move({ ...about, servers: [server] }))}>Move below …</button>
+          <button onClick=${() => openDialog(operations.switchover({ ...scope, to: server }))}>Promote to primary</button>
+          <button onClick=${() => openDialog(operations.move({ ...scope, servers: [server] }))}>Move below …</button>
           ${member.role === 'ROLE_DETACHED'
-            ? html`<button onClick=${() => ask(operations.attach({ server }))}>Attach</button>`
-            : html`<button onClick=${() => ask(operations.detach({ server }))}>Detach</button>`}`}
-        ${member.depth > 1 && html`<button onClick=${() => ask(operations.swap({ server }))}>Swap with source</button>`}
-        ${replicas > 1 && html`<button onClick=${() => ask(operations.regroup({ server }))}>Regroup replicas</button>`}
-        ${member.role === 'ROLE_INTERMEDIATE' && html`<button onClick=${() => ask(operations.clear({ server }))}>Move replicas away</button>`}
+            ? html`<button onClick=${() => openDialog(operations.attach({ server }))}>Attach</button>`
+            : html`<button onClick=${() => openDialog(operations.detach({ server }))}>Detach</button>`}`}
+        ${member.depth > 1 && html`<button onClick=${() => openDialog(operations.swap({ server }))}>Swap with source</button>`}
+        ${replicas > 1 && html`<button onClick=${() => openDialog(operations.regroup({ server }))}>Regroup replicas</button>`}
+        ${member.role === 'ROLE_INTERMEDIATE' && html`<button onClick=${() => openDialog(operations.clear({ server }))}>Move replicas away</button>`}
         ${member.downtime
-          ? html`<button onClick=${() => ask(operations.return({ servers: [server] }))}>Return to service</button>`
-          : html`<button onClick=${() => ask(operations.drain({ servers: [server] }))}>Drain</button>`}
-        ${changed && html`<button onClick=${() => ask(operations.confirm({ server }))}>Confirm</button>`}
+          ? html`<button onClick=${() => openDialog(operations.return({ servers: [server] }))}>Return to service</button>`
+          : html`<button onClick=${() => openDialog(operations.drain({ servers: [server] }))}>Drain</button>`}
+        ${changed && html`<button onClick=${() => openDialog(operations.confirm({ server }))}>Confirm</button>`}
         ${member.downtime
-          ? html`<button onClick=${() => ask(operations.downtimeEnd({ server }))}>End downtime</button>`
-          : html`<button onClick=${() => ask(operations.downtime({ server }))}>Downtime</button>`}
-        <button onClick=${() => ask(operations.rule({ server, rule: member.promotion_rule }))}>Promotion rule</button>
-        ${member.role !== 'ROLE_PRIMARY' && html`<button onClick=${() => ask(operations.forget({ ...about, server }))}>Forget</button>`}
+          ? html`<button onClick=${() => openDialog(operations.downtimeEnd({ server }))}>End downtime</button>`
+          : html`<button onClick=${() => openDialog(operations.downtime({ server }))}>Downtime</button>`}
+        <button onClick=${() => openDialog(operations.rule({ server, rule: member.promotion_rule }))}>Promotion rule</button>
+        ${member.role !== 'ROLE_PRIMARY' && html`<button onClick=${() => openDialog(operations.forget({ ...scope, server }))}>Forget</button>`}
       </p>
     </header>
-    ${member.downtime && html`<article class="card note"><p><strong>In downtime for another ${span(member.downtime.left_ms)}.</strong> ${member.downtime.by}: ${member.downtime.why}</p></article>`}
-    ${value.problems.filter(problem => problem.server === server).map(problem => html`<${Trouble} problem=${problem} />`)}
-    ${member.live && !member.live.fresh && html`<p class="card look">This server is not responding. The data below is ${span(member.live.age_ms)} old.</p>`}
-    <dl class="facts">${facts(member).filter(([, fact]) => fact !== undefined && fact !== '').map(([name, fact]) => html`<div><dt>${name}</dt><dd>${fact}</dd></div>`)}</dl>
-    <section><h2>Recent events</h2><${Lines} events=${events.filter(event => event.server === server || event.text.includes(server)).slice(-30).reverse()} /></section>`
+    ${member.downtime && html`<article class="card note"><p><strong>In downtime for another ${formatDuration(member.downtime.left_ms)}.</strong> ${member.downtime.by}: ${member.downtime.why}</p></article>`}
+    ${value.problems.filter(problem => problem.server === server).map(problem => html`<${ProblemCard} problem=${problem} />`)}
+    ${member.live && !member.live.fresh && html`<p class="card warn">This server is not responding. The data below is ${formatDuration(member.live.age_ms)} old.</p>`}
+    <dl class="facts">${properties(member).filter(([, property]) => property !== undefined && property !== '').map(([name, property]) => html`<div><dt>${name}</dt><dd>${property}</dd></div>`)}</dl>
+    <section><h2>Recent events</h2><${EventList} events=${events.filter(event => event.server === server || event.text.includes(server)).slice(-30).reverse()} /></section>`
 }

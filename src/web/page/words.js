@@ -1,7 +1,7 @@
 // Formatting and parsing of durations, times, counts and names.
 
 /** Formats a duration, for example 98 ms, 1.5 s, 12 min, 3 h or 2 d. @param {number} ms */
-export function span(ms) {
+export function formatDuration(ms) {
   if (ms < 1000) return `${Math.round(ms)} ms`
   const s = ms / 1000
   if (s < 10) return `${Number(s.toFixed(1))} s`
@@ -12,22 +12,22 @@ export function span(ms) {
 }
 
 /** @param {number} ms Unix milliseconds. */
-export function ago(ms) {
-  const passed = Date.now() - ms
-  return passed < 2000 ? 'just now' : `${span(passed)} ago`
+export function formatAgo(ms) {
+  const elapsed = Date.now() - ms
+  return elapsed < 2000 ? 'just now' : `${formatDuration(elapsed)} ago`
 }
 
 /** Returns a formatter that is created on first use, because that is slow and the overview shows no times. @param {Intl.DateTimeFormatOptions} options */
 function format(options) {
   /** @type {Intl.DateTimeFormat | undefined} */
-  let made
-  return (/** @type {Date} */ at) => (made ??= new Intl.DateTimeFormat('en-GB', options)).format(at)
+  let formatter
+  return (/** @type {Date} */ at) => (formatter ??= new Intl.DateTimeFormat('en-GB', options)).format(at)
 }
 const clock = format({ hour: '2-digit', minute: '2-digit', second: '2-digit' })
 const day = format({ weekday: 'short', day: 'numeric', month: 'short' })
 
 /** Formats a time, with the date unless it is today. @param {number} ms Unix milliseconds. */
-export function moment(ms) {
+export function formatTime(ms) {
   const at = new Date(ms)
   return at.toDateString() === new Date().toDateString() ? clock(at) : `${day(at)} ${clock(at)}`
 }
@@ -41,10 +41,10 @@ export function parseSpan(text) {
 }
 
 /** Converts a protobuf enum name to a label: KIND_SWITCHOVER becomes "switchover". @param {string} name */
-export const plain = name => name.replace(/^(KIND|RECOVERY_STATE|PHASE|ROLE|MEMBER_STATE|NODE_ROLE|WAIVER)_/, '').toLowerCase().replaceAll('_', ' ')
+export const enumLabel = name => name.replace(/^(KIND|RECOVERY_STATE|PHASE|ROLE|MEMBER_STATE|NODE_ROLE|WAIVER)_/, '').toLowerCase().replaceAll('_', ' ')
 
 /** @param {number} count @param {string} noun @param {string} [many] */
-export const counted = (count, noun, many = `${noun}s`) => `${count} ${count === 1 ? noun : many}`
+export const pluralize = (count, noun, many = `${noun}s`) => `${count} ${count === 1 ? noun : many}`
 
 /** Joins names for a sentence, and abbreviates more than two. @param {string[]} words */
 export const listed = words => words.length < 3 ? words.join(' and ') : `${words.slice(0, 2).join(', ')} and ${words.length - 2} more`

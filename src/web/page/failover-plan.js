@@ -3,25 +3,25 @@
 import { html } from './preact.js'
 import { PlanView, Refused } from './plan.js'
 import { useRead } from './reads.js'
-import { Said } from './recovery.js'
-import { to } from './routes.js'
+import { NodeVerdict } from './recovery.js'
+import { routeTo } from './routes.js'
 import { nameOf } from './words.js'
 
 /** @param {{ name: string }} props */
-export function Outlook({ name }) {
+export function FailoverPlan({ name }) {
   const { value, error } = useRead('Recovery', 'Explain', { cluster: name }, { every: 3000, on: event => event.alias === name || event.cluster === name })
   if (!value) return html`<p class="quiet">${error?.message ?? 'Querying the servers …'}</p>`
-  const heir = value.plan?.new_primary
+  const candidate = value.plan?.new_primary
   return html`
-    <p><a href=${to('cluster', nameOf(value))}>← ${nameOf(value)}</a></p>
-    <section class="verdict ${value.against.length || !heir ? 'look' : 'good'}" aria-live="polite">
-      <h1>If ${value.primary || 'the primary'} failed now, ${value.against.length ? 'manual action would be needed' : heir ? `${heir} would take over` : 'no replica could take over'}</h1>
+    <p><a href=${routeTo('cluster', nameOf(value))}>← ${nameOf(value)}</a></p>
+    <section class="verdict ${value.against.length || !candidate ? 'warn' : 'good'}" aria-live="polite">
+      <h1>If ${value.primary || 'the primary'} failed now, ${value.against.length ? 'manual action would be needed' : candidate ? `${candidate} would take over` : 'no replica could take over'}</h1>
       <p>${value.agreement?.text}</p>
     </section>
     ${value.against.map(refusal => html`<${Refused} refusal=${refusal} />`)}
     ${value.plan_refusal && html`<${Refused} refusal=${value.plan_refusal} />`}
     ${value.plan && html`<${PlanView} plan=${{ ...value.plan, blocked_by: [] }} />`}
     <h2>Node verdicts</h2>
-    <ul class="witnesses">${value.witnesses.map(witness => html`<${Said} witness=${witness} />`)}</ul>
+    <ul class="witnesses">${value.witnesses.map(verdict => html`<${NodeVerdict} verdict=${verdict} />`)}</ul>
     ${value.orders.length > 0 && html`<h2>Pending fences and rejoins</h2><ul>${value.orders.map(order => html`<li><span class="name">${order.server}</span> ${order.stage}: ${order.text}</li>`)}</ul>`}`
 }

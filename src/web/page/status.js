@@ -1,0 +1,103 @@
+// Computes the status of each cluster, and the headline that tells an on-call engineer whether action is
+// needed.
+
+import { pluralize, listed, nameOf, enumLabel, formatDuration } from './words.js'
+
+/** @import { ClusterSummary, Problem, RecoveryRecord } from 'api' */
+
+/**
+ * `bad`: needs an operator now. `busy`: a recovery is running. `warn`: available, but should be reviewed. `note`: informational,
+ * or deliberately configured. `good`: healthy.
+ * @typedef {'bad' | 'busy' | 'warn' | 'note' | 'good'} Level
+ * @typedef {{ cluster: ClusterSummary, name: string, level: Level, text: string }} ClusterStatus
+ */
+
+/** @type {Level[]} Worst first. */
+export const LEVELS = ['bad', 'busy', 'warn', 'note', 'good']
+
+/** Text labels, so that the level does not depend on colour alone. @type {Record<Level, string>} */
+export const LEVEL_LABELS = { bad: 'critical', busy: 'recovering', warn: 'warning', note: 'info', good: 'healthy' }
+
+/** Describes a recovery in one sentence. @param {RecoveryRecord} r */
+export function describeRecovery(r) {
+  const isSwitchover = r.kind === 'KIND_SWITCHOVER'
+  switch (r.state) {
+    case 'RECOVERY_STATE_RUNNING':
+      if (r.fence_unknown) return `It is not yet known whether ${r.old_primary} is writable again: ${r.reason || r.given_up}`
+      if (r.given_up) return `Rolling back: ${r.given_up}`
+      return isSwitchover ? `${r.old_primary} is handing over${r.new_primary && ` to ${r.new_primary}`}` : `${r.old_primary} is being replaced${r.new_primary && ` by ${r.new_primary}`}`
+    case 'RECOVERY_STATE_SUCCEEDED':
+      return `${r.new_primary} ${isSwitchover ? 'took over from' : 'replaced'} ${r.old_primary} in ${formatDuration(r.took_ms)}`
+    case 'RECOVERY_STATE_CANCELLED':
+      return `${isSwitchover ? 'Switchover' : 'Failover'} cancelled, no server was promoted: ${r.reason}`
+    default:
+      return `${isSwitchover ? 'Switchover' : 'Failover'} ${enumLabel(r.state)}: ${r.reason}`
+  }
+}
+
+/** Returns whether a finished failover has not been acknowledged yet. @param {RecoveryRecord} r */
+export const needsAcknowledgement = r => !r.acknowledged && r.state !== 'RECOVERY_STATE_RUNNING' && r.kind !== 'KIND_SWITCHOVER'
+
+/**
+ * @param {ClusterSummary} cluster @param {Problem[]} problems The cluster's problems, most severe first. @param {RecoveryRecord | undefined} last Its latest recovery.
+ * @returns {{ level: Level, text: string }}
+ */
+export function assess(cluster, problems, last) {
+  if (cluster.recovery !== undefined) {
+    const text = last?.id === cluster.recovery ? describeRecovery(last) : 'A recovery is running'
+    return { level: last?.fence_unknown ? 'bad' : 'busy', text }
+  }
+  const worst = problems[0]
+  if (worst?.severity === 'critical') return { level: 'bad', text: worst.text }
+  if (last && needsAcknowledgement(last) && last.state === 'RECOVERY_STATE_FAILED') return { level: 'bad', text: describeRecovery(last) }
+  if (cluster.blocked) return { level: 'warn', text: `${last ? `${describeRecovery(last)}. ` : ''}In cooldown until acknowledged` }
+  if (worst?.severity === 'warning') return { level: 'warn', text: worst.text }
+  if (!cluster.recoveries_enabled) return { level: 'note', text: 'Automatic recovery is disabled' }
+  if (worst) return { level: 'note', text: worst.text }
+  return { level: 'good', text: '' }
+}
+
+/** Returns a key for natural sort order. Creating an `Intl.Collator` would take longer than the whole sort. @param {string} name */
+const sortKey = name => name.toLowerCase().replace(/\d+/g, digits => digits.padStart(12, '0'))
+
+/**
+ * Returns the status of all clusters, most severe first.
+ * @param {ClusterSummary[]} clusters @param {Problem[]} problems @param {RecoveryRecord[]} recoveries Newest first.
+ * @returns {ClusterStatus[]}
+ */
+export function clusterStatuses(clusters, problems, recoveries) {
+  const problemsByCluster = Map.groupBy(problems, problem => problem.cluster)
+  /** @type {Map<string, RecoveryRecord>} */
+  const newest = new Map()
+  for (const recovery of recoveries) if (!newest.has(recovery.cluster)) newest.set(recovery.cluster, recovery)
+  const rank = (/** @type {ClusterStatus} */ status) => LEVELS.indexOf(status.level)
+  return clusters
+    .map(cluster => ({ cluster, name: nameOf(cluster), ...assess(cluster, problemsByCluster.get(cluster.cluster) ?? [], newest.get(cluster.cluster)) }))
+    .map(status => ({ status, rank: rank(status), sortKey: sortKey(status.name) }))
+    .sort((a, b) => a.rank - b.rank || (a.sortKey < b.sortKey ? -1 : 1))
+    .map(({ status }) => status)
+}
+
+/**
+ * Returns the headline of the overview.
+ * @param {ClusterStatus[]} clusterStatuses @returns {{ level: Level, title: string, text: string }}
+ */
+export function headline(clusterStatuses) {
+  const withLevel = (/** @type {Level} */ level) => clusterStatuses.filter(status => status.level === level)
+  const names = (/** @type {ClusterStatus[]} */ some) => listed(some.map(status => status.name))
+  const [bad, busy, warn] = [withLevel('bad'), withLevel('busy'), withLevel('warn')]
+  const verb = (/** @type {ClusterStatus[]} */ some, /** @type {string} */ one, /** @type {string} */ many) => some.length === 1 ? one : many
+  if (bad.length) return { level: 'bad', title: `${names(bad)} ${verb(bad, 'needs', 'need')} attention`, text: bad.length === 1 ? bad[0].text : '' }
+  if (busy.length) return { level: 'busy', title: `${names(busy)} ${verb(busy, 'is', 'are')} recovering`, text: 'A failover or switchover is in progress.' }
+  const waiting = warn.filter(status => status.cluster.blocked)
+  if (waiting.length) {
+    return {
+      level: 'warn',
+      title: 'All clusters are available',
+      text: `${names(waiting)} ${verb(waiting, 'was', 'were')} recovered. Automatic failover is blocked there until you acknowledge the recovery or its cooldown expires.`,
+    }
+  }
+  if (warn.length) return { level: 'warn', title: 'No critical problems', text: `${names(warn)} ${verb(warn, 'has', 'have')} warnings.` }
+  if (!clusterStatuses.length) return { level: 'note', title: 'No clusters yet', text: '' }
+  return { level: 'good', title: 'All clusters are healthy', text: `${pluralize(clusterStatuses.length, 'cluster')} monitored. No action is needed.` }
+}
