@@ -12,31 +12,31 @@ use crate::{
 
 const PAGE: &str = "docs/configuration.md";
 
-/// The sections of the file, each with its keys and what holds where one is left out.
+/// Returns the sections of the configuration file, each with its keys and their defaults.
 fn sections() -> Vec<(String, Vec<(String, String)>)> {
     let source = read("src/config.rs");
-    let (mut whole, mut sections) = (Vec::new(), Vec::new());
+    let (mut top_level, mut sections) = (Vec::new(), Vec::new());
     for item in items(&source, "Config") {
         match source.contains(&format!("pub struct {} {{", item.of)) {
             true => sections.push((item.name, items(&source, &item.of).into_iter().map(left_out).collect())),
-            false => whole.push(left_out(item)),
+            false => top_level.push(left_out(item)),
         }
     }
-    sections.insert(0, (String::new(), whole));
+    sections.insert(0, (String::new(), top_level));
     sections
 }
 
 fn left_out(item: Item) -> (String, String) {
     let default = match (item.default, item.optional) {
         (Some(text), _) => text,
-        (None, false) => "needed".into(),
+        (None, false) => "required".into(),
         (None, true) => "none".into(),
     };
     (item.name, default)
 }
 
 #[test]
-fn the_keys_of_a_nodes_file() {
+fn the_table_of_configuration_keys_is_current() {
     let mut table = "| section | keys (default) |\n|---|---|\n".to_owned();
     for (section, keys) in sections() {
         let key = |(name, default): &(String, String)| match default.as_str() {
@@ -44,14 +44,14 @@ fn the_keys_of_a_nodes_file() {
             default => format!("`{name}` ({default})"),
         };
         let keys = keys.iter().map(key).collect::<Vec<_>>().join(", ");
-        let section = if section.is_empty() { "above all".into() } else { format!("`[{section}]`") };
+        let section = if section.is_empty() { "top level".into() } else { format!("`[{section}]`") };
         writeln!(table, "| {section} | {keys} |").unwrap();
     }
     made::part(PAGE, "file", &table);
 }
 
 #[test]
-fn the_keys_of_the_policy() {
+fn the_table_of_policy_keys_is_current() {
     let source = read("src/model/policy.rs");
     let mut table = "| key | default | meaning |\n|---|---|---|\n".to_owned();
     let defaults = Policy::default().keys();
@@ -68,7 +68,7 @@ fn the_keys_of_the_policy() {
     made::part(PAGE, "policy", &table);
 }
 
-/// The sample names every key, set or as a comment, and explains it.
+/// The sample configuration must contain every key, either set or commented out.
 #[test]
 fn the_sample_file_has_every_key() {
     let sample = read("deploy/quorate.toml");

@@ -1,25 +1,26 @@
-//! Parts of pages that are made from the code.
+//! Checks or rewrites the parts of pages that are generated from the code.
 
 use std::{env, fs, sync::Mutex};
 
 use crate::{read, root};
 
-/// Tests run side by side, and two may write one page.
+/// Serializes writes, because tests run in parallel and two of them may update the same page.
 static WRITING: Mutex<()> = Mutex::new(());
 
-/// Sees that this part of the page, between `<!-- made: NAME -->` and `<!-- end -->`, is what the code says, or writes it.
+/// Checks that the text between `<!-- made: NAME -->` and `<!-- end -->` equals `text`. With
+/// `QUORATE_DOCS=write`, replaces it instead.
 pub fn part(page: &str, name: &str, text: &str) {
     between(page, &format!("<!-- made: {name} -->\n"), "<!-- end -->", &format!("{}\n", text.trim_end()));
 }
 
-/// The same for the first line below a heading.
+/// Checks or replaces the first line below a heading.
 pub fn first_line(page: &str, heading: &str, line: &str) {
     between(page, &format!("\n{heading}\n\n"), "\n", line);
 }
 
 fn between(page: &str, begin: &str, end: &str, new: &str) {
     // A test that failed while it held the lock has written nothing.
-    let _alone = WRITING.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let _guard = WRITING.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
     let whole = read(page);
     let (before, rest) =
         whole.split_once(begin).unwrap_or_else(|| panic!("{page} has no `{}`", begin.trim()));
@@ -37,8 +38,8 @@ fn between(page: &str, begin: &str, end: &str, new: &str) {
         lines.map(|line| format!("{sign} {line}\n")).collect::<String>()
     };
     panic!(
-        "{page}: what follows `{}` is made from the code, and is behind it.\n{}{}\
-         Write it anew:  QUORATE_DOCS=write cargo test --test docs",
+        "{page}: the generated text after `{}` is out of date.\n{}{}\
+         To regenerate it, run: QUORATE_DOCS=write cargo test --test docs",
         begin.trim(),
         differs(old, new, "-"),
         differs(new, old, "+")

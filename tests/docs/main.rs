@@ -1,9 +1,9 @@
-//! The pages are true of the program: its keys, verbs, refusals and problem codes are in them, every command can be typed,
-//! every link leads somewhere.
+//! Checks the documentation against the program: it lists all keys, commands, refusals and problem codes,
+//! every command in it parses, and every link resolves.
 //!
-//! What the code can tell is made from it: it stands between `<!-- made: NAME -->` and `<!-- end -->`, and
-//! `QUORATE_DOCS=write cargo test --test docs` writes it anew.
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
+//! Reference tables are generated from the code, between `<!-- made: NAME -->` and `<!-- end -->`.
+//! `QUORATE_DOCS=write cargo test --test docs` regenerates them.
+#![allow(clippy::unwrap_used)] // a panic is how a test fails
 
 mod cli;
 mod configuration;
@@ -18,18 +18,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The repository.
+/// Returns the root of the repository.
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// A file of it.
+/// Reads a file, given its path from the repository's root.
 fn read(file: impl AsRef<Path>) -> String {
     let path = root().join(file);
     fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// The files below a folder that end so, as paths from the repository's root, in their order.
+/// Returns the sorted paths, from the repository's root, of the files below `folder` whose names have this
+/// ending.
 fn files(folder: &str, ending: &str) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(root().join(folder)).into_iter().flatten() {

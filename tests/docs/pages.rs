@@ -1,4 +1,4 @@
-//! What holds of every page: its commands can be typed, and its links and citations lead somewhere.
+//! Checks that the commands on every page parse, and that links and citations resolve.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -13,7 +13,7 @@ fn pages() -> Vec<String> {
     pages
 }
 
-/// Lines of code blocks that begin with the program's name, whole where they go on behind a backslash; and inline code.
+/// Returns the `quorate` commands in code blocks (with continuation lines joined) and in inline code.
 fn commands(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
     let lines = text.lines().map(str::trim).filter(|line| line.starts_with("quorate "));
@@ -23,7 +23,7 @@ fn commands(text: &str) -> Vec<String> {
     lines.chain(inline).map(without_remark).collect()
 }
 
-/// Words as a shell would split them, with single quotes.
+/// Splits a command into arguments as a shell would. Only single quotes are supported.
 fn words(command: &str) -> Vec<String> {
     let mut words = Vec::new();
     for (n, part) in command.split('\'').enumerate() {
@@ -35,17 +35,17 @@ fn words(command: &str) -> Vec<String> {
     words
 }
 
-/// A verb alone names it; everything else must be understood as it stands.
+/// A bare subcommand such as `quorate ack` only names the command. Anything longer must parse.
 #[test]
-fn every_command_can_be_typed() {
+fn every_documented_command_parses() {
     let (cli, mut tried) = (Cli::command(), 0);
     for page in pages().into_iter().chain(files("src/model/guide", ".md")) {
         for command in commands(&read(&page)) {
             let words = words(&command);
-            let verb = cli.find_subcommand(&words[1]);
+            let subcommand = cli.find_subcommand(&words[1]);
             let only_named = match &words[2..] {
-                [] => verb.is_some(),
-                [below] => verb.is_some_and(|v| v.find_subcommand(below).is_some()),
+                [] => subcommand.is_some(),
+                [below] => subcommand.is_some_and(|v| v.find_subcommand(below).is_some()),
                 _ => false,
             };
             if let Err(error) = Cli::try_parse_from(&words)
@@ -60,14 +60,14 @@ fn every_command_can_be_typed() {
     assert!(tried > 60, "only {tried} commands were found");
 }
 
-/// The name of a heading in a link, as GitHub makes it.
+/// Returns the anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim_start_matches('#').trim().to_lowercase();
     kept.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect::<String>().replace(' ', "-")
 }
 
 #[test]
-fn every_link_leads_somewhere() {
+fn every_link_resolves() {
     for page in pages() {
         let text = read(&page);
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
@@ -87,7 +87,7 @@ fn every_link_leads_somewhere() {
     }
 }
 
-/// Comments, messages and samples name pages that there are.
+/// Pages that comments, messages and samples cite must exist.
 #[test]
 fn every_page_that_is_cited_exists() {
     let endings = [".rs", ".proto", ".toml", ".md", ".service", ".sh", ".list"];
@@ -99,18 +99,18 @@ fn every_page_that_is_cited_exists() {
             let is_path = |c: char| c.is_alphanumeric() || "/._-".contains(c);
             let name: String = rest.chars().take_while(|c| is_path(*c)).collect();
             let name = name.trim_end_matches(['.', '/']);
-            // Decisions are cited by their number.
+            // Decision records are cited by their number.
             let decision = name.strip_prefix("adr/").is_some_and(|number| number.len() == 4);
-            let there = match decision {
+            let exists = match decision {
                 true => {
                     files("docs/adr", ".md").iter().any(|page| page.contains(&format!("/{}-", &name[4..])))
                 }
                 false => Path::new(&root()).join("docs").join(name).exists(),
             };
-            if !there && !name.contains("CODE") && !file.starts_with("tests/docs/") {
+            if !exists && !name.contains("CODE") && !file.starts_with("tests/docs/") {
                 missing.insert(format!("{file}: docs/{name}"));
             }
         }
     }
-    assert!(missing.is_empty(), "pages that there are not:\n{missing:#?}");
+    assert!(missing.is_empty(), "these cited pages do not exist:\n{missing:#?}");
 }

@@ -1,4 +1,4 @@
-//! Each problem code has its runbook, which begins with what the program says of the code.
+//! Checks that each problem code has a runbook, and generates its first line and the table of codes.
 
 use std::fmt::Write;
 
@@ -18,15 +18,17 @@ fn sections() -> Vec<String> {
 }
 
 #[test]
-fn each_runbook_begins_with_what_the_program_says() {
+fn each_runbook_starts_with_the_codes_description() {
     let sections = sections();
     for code in Code::ALL.iter().filter(|code| sections.contains(&code.to_string())) {
         let row = rows::meaning(*code);
         let severity = serde_json::to_value(row.severity).unwrap();
         let repaired = match (row.repair, unrepaired::why(*code)) {
-            (_, Some(why)) => format!(", left to you ({why})"),
-            (Repair::AdjustAckers | Repair::OpenPrimary, _) => ", repaired where policy says so".to_owned(),
-            _ => ", repaired".to_owned(),
+            (_, Some(why)) => format!(", not repaired automatically ({why})"),
+            (Repair::AdjustAckers | Repair::OpenPrimary, _) => {
+                ", repaired automatically if policy allows".to_owned()
+            }
+            _ => ", repaired automatically".to_owned(),
         };
         let line =
             format!("*{}{repaired}:* {}.", capital(severity.as_str().unwrap()), capital(row.describes));
@@ -35,20 +37,23 @@ fn each_runbook_begins_with_what_the_program_says() {
 }
 
 #[test]
-fn each_code_has_a_runbook_and_nothing_else_has() {
+fn runbooks_and_problem_codes_match() {
     let named = sections();
     let codes: Vec<String> = Code::ALL.iter().map(Code::to_string).collect();
     for code in &codes {
         let runbooks = named.iter().filter(|name| *name == code).count();
-        assert_eq!(runbooks, 1, "{code}: write a section of {GUIDE}: what it means, what to do; ten lines");
+        assert_eq!(
+            runbooks, 1,
+            "{code} needs exactly one section in {GUIDE} that says what it means and what to do"
+        );
     }
     for name in &named {
-        assert!(codes.contains(name), "{name} is no code");
+        assert!(codes.contains(name), "{name} has a runbook but is not a problem code");
     }
 }
 
 #[test]
-fn the_codes() {
+fn the_table_of_problem_codes_is_current() {
     let mut table = "| code | repaired | meaning |\n|---|---|---|\n".to_owned();
     for code in Code::ALL {
         let row = rows::meaning(*code);

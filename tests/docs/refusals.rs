@@ -1,16 +1,16 @@
-//! Each reason with which something is refused stands in the table of refusals, and each call of the API says what it is.
+//! Checks that every refusal reason is documented, and that every RPC has a comment.
 
 use crate::{files, read};
 
 const PAGE: &str = "src/model/guide/refusals.md";
-/// Reasons without an underscore, told from other words in capitals.
+/// Reasons without an underscore, which could not otherwise be told apart from other upper-case strings.
 const SHORT: [&str; 5] = ["DOWNTIME", "MAINTENANCE", "OUTDATED", "OVERLOADED", "INTERNAL"];
 
-/// Words in capitals between quotes, in the files that make reasons.
+/// Reasons are found as upper-case string literals in the files that create refusals.
 #[test]
-fn every_reason_is_in_the_table_and_the_other_way_round() {
-    let made = files("src/api", ".rs").iter().map(read).collect::<String>() + &read("src/core/refusal.rs");
-    let mut reasons: Vec<&str> = made
+fn the_table_of_refusals_matches_the_code() {
+    let source = files("src/api", ".rs").iter().map(read).collect::<String>() + &read("src/core/refusal.rs");
+    let mut reasons: Vec<&str> = source
         .split('"')
         .filter(|word| word.contains('_') || SHORT.contains(word))
         .filter(|word| !word.is_empty() && word.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
@@ -24,16 +24,16 @@ fn every_reason_is_in_the_table_and_the_other_way_round() {
         assert!(listed.contains(reason), "{PAGE} lacks a line: | `{reason}` | what it means, what to do |");
     }
     for reason in &listed {
-        assert!(reasons.contains(reason), "{PAGE} lists {reason}, which nobody gives");
+        assert!(reasons.contains(reason), "{PAGE} lists {reason}, which the code never returns");
     }
 }
 
-/// The comments of the protos are the reference of the API.
+/// The comments in the proto files are the API reference.
 #[test]
-fn every_call_of_the_protos_has_a_comment() {
+fn every_rpc_has_a_comment() {
     for file in files("proto/quorate/v1", ".proto") {
         let text = read(&file);
-        assert!(text.starts_with("// "), "{file} has no head");
+        assert!(text.starts_with("{file} does not start with a comment"), "{file} has no head");
         let mut above = "";
         for line in text.lines().map(str::trim) {
             let needs = line.starts_with("rpc ");

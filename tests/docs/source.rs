@@ -1,4 +1,4 @@
-//! Structs and enums with their comments, as the sources spell them.
+//! Reads the fields and variants of structs and enums, with their doc comments, from the source text.
 
 use std::iter;
 
@@ -7,17 +7,17 @@ use crate::{files, read};
 /// A field or a variant.
 pub struct Item {
     pub name: String,
-    /// Type of a field, empty for a variant.
+    /// The type of a field. Empty for a variant.
     pub of: String,
-    /// Its comment in one line, without what it says of the default.
+    /// The doc comment on one line, without the default.
     pub says: String,
-    /// What its comment says of the default: `Default X.` at the end.
+    /// The default, from `Default X.` at the end of the doc comment.
     pub default: Option<String>,
-    /// Whether it may be left out.
+    /// Whether the key may be omitted.
     pub optional: bool,
 }
 
-/// The items of `struct NAME` or `enum NAME`; none where the source has no such type.
+/// Returns the items of `struct NAME` or `enum NAME`, or nothing if the source has no such type.
 pub fn items(source: &str, name: &str) -> Vec<Item> {
     let heads = [format!("pub struct {name} {{\n"), format!("pub enum {name} {{\n")];
     let Some((head, (before, body))) = heads.iter().find_map(|h| Some((h, source.split_once(h.as_str())?)))
@@ -33,31 +33,37 @@ pub fn items(source: &str, name: &str) -> Vec<Item> {
         } else if line.starts_with('#') {
             attributes.push_str(line);
         } else if let Some(item) = line.strip_suffix(',') {
-            let (name, of) = item.trim_start_matches("pub ").split_once(": ").unwrap_or((item, ""));
-            let (says, default) = split_default(&comment.join(" "));
+            let (name, type_name) = item.trim_start_matches("pub ").split_once(": ").unwrap_or((item, ""));
+            let (description, default) = split_default(&comment.join(" "));
             let optional = whole_has_default || attributes.contains("serde(default");
             if !attributes.contains("serde(skip)") {
-                found.push(Item { name: name.into(), of: of.into(), says, default, optional });
+                found.push(Item {
+                    name: name.into(),
+                    of: type_name.into(),
+                    says: description,
+                    default,
+                    optional,
+                });
             }
             comment.clear();
             attributes.clear();
         }
     }
-    assert!(!found.is_empty(), "{head} was not read");
+    assert!(!found.is_empty(), "no items were found in {head}");
     found
 }
 
 fn split_default(comment: &str) -> (String, Option<String>) {
     match comment.rsplit_once("Default ") {
-        Some((says, default)) => {
-            let says = says.trim().trim_end_matches('.').to_owned();
-            (says, Some(default.trim().trim_end_matches('.').to_owned()))
+        Some((description, default)) => {
+            let description = description.trim().trim_end_matches('.').to_owned();
+            (description, Some(default.trim().trim_end_matches('.').to_owned()))
         }
         None => (comment.trim().trim_end_matches('.').to_owned(), None),
     }
 }
 
-/// The first letter small, so that it goes on from what stands before it; `TLS` stays.
+/// Lowercases the first letter so that the text continues a sentence. An acronym such as `TLS` is unchanged.
 fn small(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters.next();
@@ -67,7 +73,7 @@ fn small(text: &str) -> String {
     }
 }
 
-/// `NextCandidate` as it is written in files and documents.
+/// Converts a name such as `NextCandidate` to `next_candidate`.
 fn snake(name: &str) -> String {
     let mut text = String::new();
     for letter in name.chars() {
@@ -79,12 +85,13 @@ fn snake(name: &str) -> String {
     text
 }
 
-/// What the variants of this type mean; empty where it is no enum of this source or of `src/model`.
-pub fn values(source: &str, of: &str) -> String {
-    let head = format!("pub enum {of} {{\n");
+/// Describes the variants of an enum in `source` or in `src/model`. Returns an empty string for any other
+/// type.
+pub fn values(source: &str, type_name: &str) -> String {
+    let head = format!("pub enum {type_name} {{\n");
     let models = files("src/model", ".rs").into_iter().map(read);
     let defined = iter::once(source.to_owned()).chain(models).find(|text| text.contains(&head));
-    let variants = defined.map(|text| items(&text, of)).unwrap_or_default();
+    let variants = defined.map(|text| items(&text, type_name)).unwrap_or_default();
     let each: Vec<String> =
         variants.iter().map(|v| format!("`{}`: {}", snake(&v.name), small(&v.says))).collect();
     if each.is_empty() { String::new() } else { format!(". {}", each.join("; ")) }
