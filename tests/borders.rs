@@ -1,5 +1,6 @@
-//! The borders between the parts: who may import whom (the table stands in docs/ARCHITECTURE.md), which crates are used
-//! where, what the pure core never touches. Reads the sources as text; a new edge is a change to a table, seen in review.
+//! Checks the boundaries between modules: which module may import which (the table is in
+//! docs/ARCHITECTURE.md), where external crates are used, and that the core stays pure. The sources are read
+//! as text.
 
 use std::{
     collections::BTreeSet,
@@ -7,8 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Each part with what it may import, as the table of the page says: a whole part, or one module of it. Siblings do not know
-/// each other; nothing points back.
+/// Returns each module with the modules or submodules that the table allows it to import.
 fn arrows() -> Vec<(String, Vec<String>)> {
     let page = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("the page");
     let table = page.split("| part | what it does | may import |\n").nth(1).expect("the table of parts");
@@ -21,7 +21,7 @@ fn arrows() -> Vec<(String, Vec<String>)> {
     .collect()
 }
 
-/// Crates with the only parts that may use them.
+/// External crates, each with the only modules that may use it.
 const CRATES: &[(&str, &[&str])] = &[
     ("sled", &["raft"]),
     ("openraft", &["raft"]),
@@ -30,7 +30,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("toml", &["config", "cli"]),
 ];
 
-/// What decisions never touch: I/O, clocks, randomness, asynchrony.
+/// Code that must not appear in `core` and `model`: I/O, clocks, randomness and async.
 const NEVER_IN_CORE: &[&str] = &[
     "tokio",
     "tonic",
@@ -51,7 +51,7 @@ const NEVER_IN_CORE: &[&str] = &[
     "tracing::",
 ];
 
-/// The actors of `server`: a simulation runs these very files over ports of its own.
+/// The actors of `daemon`. The simulation runs these same files with its own ports.
 const ACTORS: &[&str] = &[
     "actors",
     "discovery",
@@ -66,11 +66,11 @@ const ACTORS: &[&str] = &[
     "tools",
 ];
 
-/// The one file below them that is the daemon's alone: it speaks gRPC.
+/// Files below the actors that the simulation does not run, because they use gRPC.
 const DAEMON_ONLY: &[&str] = &["server/peer/service"];
 
-/// What actors have through `server::ports` only, so that equal ports make equal runs: the makers of Raft, of sessions
-/// and of connections; clocks and waits by them; tasks that nobody can stop; randomness, and orders that are random.
+/// Code that actors may reach only through `daemon::ports`, so that a simulation is deterministic: Raft,
+/// sessions, connections, clocks, timers, untracked tasks, randomness and hash order.
 const NEVER_IN_ACTORS: &[&str] = &[
     "Raft",
     "PeerClient",
@@ -100,13 +100,13 @@ const NEVER_IN_ACTORS: &[&str] = &[
     "futures::select",
 ];
 
-/// Files longer than this hold a second subject.
+/// A longer file has more than one job and should be split.
 const MOST_LINES: usize = 600;
 
 struct Source {
     path: PathBuf,
     part: String,
-    /// Without comments.
+    /// The text without comments.
     code: String,
     text: String,
 }
@@ -154,7 +154,7 @@ fn without_comments(text: &str) -> String {
         .join("\n")
 }
 
-/// Every path that begins at the crate, as `part::next`, from `use` trees and from paths in the code.
+/// Returns the first two segments of every path that starts at the crate, in `use` trees and in code.
 fn crate_paths(code: &str, crate_name: &str) -> BTreeSet<String> {
     let mut paths = BTreeSet::new();
     for (at, _) in code.match_indices(&format!("{crate_name}::")) {
@@ -170,7 +170,7 @@ fn crate_paths(code: &str, crate_name: &str) -> BTreeSet<String> {
     paths
 }
 
-/// The paths that a use tree spells, as deep as asked: `a::{b, c::d}` is `a::b` and `a::c`.
+/// Expands a `use` tree to the given depth. At depth 2, `a::{b, c::d}` yields `a::b` and `a::c`.
 fn expand(tree: &str, depth: usize) -> Vec<String> {
     let tree = tree.trim_start();
     if let Some(group) = tree.strip_prefix('{') {
@@ -190,7 +190,7 @@ fn expand(tree: &str, depth: usize) -> Vec<String> {
     }
 }
 
-/// The items of a group, up to its closing brace.
+/// Splits a `use` group at its top-level commas, up to its closing brace.
 fn items(group: &str) -> Vec<String> {
     let (mut depth, mut items) = (0, vec![String::new()]);
     for c in group.chars() {
@@ -217,11 +217,11 @@ fn use_trees_are_read() {
 }
 
 #[test]
-fn arrows_point_one_way() {
-    let (arrows, mut broken, mut used) = (arrows(), Vec::new(), BTreeSet::new());
-    let parts: BTreeSet<&str> = arrows.iter().map(|(part, _)| part.as_str()).chain(["proto"]).collect();
+fn imports_match_the_architecture_table() {
+    let (table, mut broken, mut used) = (table(), Vec::new(), BTreeSet::new());
+    let parts: BTreeSet<&str> = table.iter().map(|(part, _)| part.as_str()).chain(["proto"]).collect();
     for source in sources().iter().filter(|s| s.part != "lib") {
-        let Some((part, allowed)) = arrows.iter().find(|(part, _)| *part == source.part) else {
+        let Some((part, allowed)) = table.iter().find(|(part, _)| *part == source.part) else {
             broken.push(format!("{}: `{}` is no known part", source.path.display(), source.part));
             continue;
         };
@@ -231,35 +231,37 @@ fn arrows_point_one_way() {
             if to == part || !parts.contains(to) {
                 continue;
             }
-            match allowed.iter().find(|arrow| path == **arrow || path.starts_with(&format!("{arrow}::"))) {
-                Some(arrow) => drop(used.insert((part.clone(), arrow.clone()))),
+            match allowed.iter().find(|import| path == **import || path.starts_with(&format!("{import}::"))) {
+                Some(import) => drop(used.insert((part.clone(), import.clone()))),
                 None => broken.push(format!("{} imports {path}", source.path.display())),
             }
         }
     }
     assert!(broken.is_empty(), "not in the table of docs/ARCHITECTURE.md:\n{}", broken.join("\n"));
-    let all = arrows.iter().flat_map(|(part, to)| to.iter().map(move |to| (part.clone(), to.clone())));
-    let unused: Vec<_> = all.filter(|arrow| !used.contains(arrow)).collect();
+    let all = table.iter().flat_map(|(part, to)| to.iter().map(move |to| (part.clone(), to.clone())));
+    let unused: Vec<_> = all.filter(|import| !used.contains(import)).collect();
     assert!(unused.is_empty(), "docs/ARCHITECTURE.md has arrows that nobody uses: {unused:?}");
 }
 
-/// The page names the layers of the core from the lowest up.
+/// docs/ARCHITECTURE.md lists the layers of `core` from the lowest up.
 #[test]
-fn the_layers_of_the_core_know_only_those_below() {
+fn core_layers_import_only_lower_layers() {
     let page = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("the page");
-    let told = page.split("Inside `core` each knows those before it: ").nth(1).expect("the layers");
-    let told = told.split("\n\n").next().unwrap_or_default();
-    let layers: Vec<&str> = told.split('`').skip(1).step_by(2).collect();
+    let listing = page.split("Inside `core` each knows those before it: ").nth(1).expect("the layers");
+    let listing = listing.split("\n\n").next().unwrap_or_default();
+    let layers: Vec<&str> = listing.split('`').skip(1).step_by(2).collect();
     let (mut broken, mut seen) = (Vec::new(), BTreeSet::new());
     for source in sources().iter().filter(|s| s.part == "core") {
         let inside =
             source.path.strip_prefix(root().join("src/core")).unwrap_or(Path::new("")).with_extension("");
-        let Some(of) = inside.iter().next().map(|name| name.to_string_lossy().into_owned()) else { continue };
-        if of == "samples" || inside.iter().any(|name| name == "tests") {
+        let Some(layer_name) = inside.iter().next().map(|name| name.to_string_lossy().into_owned()) else {
+            continue;
+        };
+        if layer_name == "samples" || inside.iter().any(|name| name == "tests") {
             continue;
         }
-        let Some(own) = layers.iter().position(|layer| *layer == of) else {
-            broken.push(format!("{}: `{of}` is no layer of the page", source.path.display()));
+        let Some(own) = layers.iter().position(|layer| *layer == layer_name) else {
+            broken.push(format!("{}: `{layer_name}` is no layer of the page", source.path.display()));
             continue;
         };
         seen.insert(own);
@@ -276,7 +278,7 @@ fn the_layers_of_the_core_know_only_those_below() {
 }
 
 #[test]
-fn crates_stay_in_their_parts() {
+fn external_crates_stay_in_their_modules() {
     let mut broken = Vec::new();
     for source in sources() {
         for (name, parts) in CRATES {
@@ -288,7 +290,7 @@ fn crates_stay_in_their_parts() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// Whether the code has a path or `use` that begins with the crate.
+/// Returns whether the code has a path or `use` that starts with this crate.
 fn uses(code: &str, name: &str) -> bool {
     code.match_indices(name).any(|(at, _)| {
         let before = code[..at].chars().next_back();
@@ -311,7 +313,7 @@ fn the_core_is_pure() {
 }
 
 #[test]
-fn actors_know_the_world_by_its_ports() {
+fn actors_do_io_only_through_ports() {
     let (mut broken, mut actors, mut elsewhere) = (Vec::new(), 0, BTreeSet::new());
     for source in sources() {
         let path = source.path.strip_prefix(root().join("src")).expect("a source").with_extension("");
@@ -320,7 +322,7 @@ fn actors_know_the_world_by_its_ports() {
         let actor = of_server && parts.next().is_some_and(|name| ACTORS.contains(&name.as_ref()));
         let mut found: Vec<&str> =
             NEVER_IN_ACTORS.iter().copied().filter(|word| names(&source.code, word)).collect();
-        // `tokio::time::Instant` is the one that may be virtual.
+        // Actors must use `tokio::time::Instant`, which the simulation can control.
         found.extend(crate_paths(&source.code, "std").contains("time::Instant").then_some("std Instant"));
         if !actor || DAEMON_ONLY.iter().any(|file| path == Path::new(file)) {
             elsewhere.extend(found);
@@ -328,20 +330,20 @@ fn actors_know_the_world_by_its_ports() {
         }
         actors += 1;
         broken.extend(found.into_iter().map(|word| format!("{} has `{word}`", source.path.display())));
-        // Without `biased`, `select!` looks at its branches in a random order.
+        // Without `biased`, `select!` polls its branches in random order.
         if source.code.matches("select!").count() != source.code.matches("biased;").count() {
             broken.push(format!("{} has a `select!` in no fixed order", source.path.display()));
         }
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
-    // The reading itself works: the actors are there, and what they must not name is named by others.
+    // Guard against a vacuous pass: the actors were found, and the forbidden names do occur elsewhere.
     assert!(actors >= ACTORS.len(), "{actors} files of actors");
     for word in ["Raft", "PeerClient", "Executor", "Session", "tokio::spawn", "std Instant", "Uuid"] {
         assert!(elsewhere.contains(word), "`{word}` was not seen anywhere");
     }
 }
 
-/// Whether the code has this name, and not only as a part of a longer one.
+/// Returns whether the code contains `name` as a whole identifier.
 fn names(code: &str, name: &str) -> bool {
     let part = |c: char| c.is_alphanumeric() || c == '_';
     code.match_indices(name).any(|(at, _)| {
@@ -352,7 +354,7 @@ fn names(code: &str, name: &str) -> bool {
 }
 
 #[test]
-fn files_say_what_they_answer_and_stay_short() {
+fn files_have_a_module_comment_and_stay_short() {
     let mut broken = Vec::new();
     for source in sources() {
         if !source.text.starts_with("//!") {
@@ -395,7 +397,7 @@ fn ring_is_the_only_provider_of_cryptography() {
 }
 
 #[test]
-fn the_rig_is_no_dependency_of_the_product() {
+fn the_product_does_not_depend_on_the_chaos_harness() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the manifest");
     let dependencies = manifest.split("[dependencies]").nth(1).expect("it has dependencies");
     assert!(!dependencies.lines().any(|line| line.starts_with("chaos")), "the product depends on its rig");

@@ -1,32 +1,30 @@
-//! How each planted mistake is caught: each way that is named here must catch it.
+//! The checks and tests that must catch each mutant.
 
 use crate::flavor::Flavor;
 
-/// One way.
+/// A check that catches a mutant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum By {
-    /// A check of the simulation.
+    /// Any check of the simulation.
     Sim,
-    /// A test.
     Test {
         /// `lib`, or a target under `tests/`.
         target: &'static str,
-        /// Its name there.
+        /// The full name of the test in that target.
         name: &'static str,
     },
 }
 
-/// A mistake with its ways.
+/// A mutant and the checks that catch it.
 #[derive(Debug)]
 pub struct Way {
-    /// Which.
     pub mistake: &'static str,
-    /// Each of these catches it.
+    /// Every one of these must catch the mutant.
     pub by: &'static [By],
 }
 
 impl By {
-    /// The test target that is needed.
+    /// Returns the test target that must be built.
     pub fn target(&self) -> Option<&'static str> {
         match self {
             By::Sim => None,
@@ -34,7 +32,7 @@ impl By {
         }
     }
 
-    /// The servers that it needs.
+    /// Returns the database servers that the check needs.
     pub fn servers(&self) -> &'static [Flavor] {
         match self.target() {
             Some(target) if target.starts_with("live") => &Flavor::ALL,
@@ -55,7 +53,7 @@ const fn way(mistake: &'static str, by: &'static [By]) -> Way {
     Way { mistake, by }
 }
 
-/// All of them, in the order of `src/mistake.rs`.
+/// All mutants, in the order of `src/mutant.rs`.
 pub const WAYS: &[Way] = &[
     way("permit-not-checked", &[live_executor("bounds::mysql::an_expired_permit_sends_nothing")]),
     way(
