@@ -1,28 +1,25 @@
-//! Stands in for the crate of this name under openraft (`[patch.crates-io]` in the workspace's Cargo.toml): the part of
-//! its interface that openraft uses, without content. The original builds tables for every precision it knows, 27 MB,
-//! when the first histogram is made, and openraft fills its histograms whether or not its feature `runtime-stats`, the
-//! only way to see them, is on. It is off here. Whoever turns it on removes the patch.
+//! An empty replacement for the crate `base2histogram`, installed by `[patch.crates-io]` in Cargo.toml.
+//!
+//! The original allocates 27 MB of tables when the first histogram is created. openraft creates histograms
+//! even when its feature `runtime-stats`, the only way to read them, is disabled, as it is here. Remove the
+//! patch before enabling that feature.
 #![forbid(unsafe_code)]
 
 use std::{fmt, marker::PhantomData};
 
-/// Forgets what it is told.
+/// A histogram that discards all samples.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram<T = ()>(PhantomData<T>);
 
 impl<T> Histogram<T> {
-    /// An empty one.
     pub fn new() -> Self {
         Self(PhantomData)
     }
 
-    /// Does nothing.
     pub fn record(&mut self, _value: u64) {}
 
-    /// Does nothing.
     pub fn record_n(&mut self, _value: u64, _count: u64) {}
 
-    /// Of no samples.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats::default()
     }
@@ -30,7 +27,6 @@ impl<T> Histogram<T> {
 
 /// Percentiles, all zero.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct PercentileStats {
     pub samples: u64,
     pub p0_1: u64,
@@ -49,17 +45,15 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Draws nothing.
+/// A chart that is always empty.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart;
 
 impl AsciiChart {
-    /// An empty one.
     pub fn new() -> Self {
         Self
     }
 
-    /// Does nothing.
     #[must_use]
     pub fn add(self, _name: &str, _histogram: Histogram) -> Self {
         self
