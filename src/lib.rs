@@ -19,12 +19,12 @@ pub mod server;
 pub mod session;
 #[cfg(test)]
 #[path = "../tests/fuzz/spoil.rs"]
-#[allow(dead_code)] // the rest is for the target `fuzz`
+#[allow(dead_code)] // only the `fuzz` test target uses all of it
 mod spoil;
 pub mod web;
 pub mod wire;
 
-/// What is generated from `proto/`, one module a package (`proto::raft::v1`, ...).
+/// Code generated from `proto/`, with one module for each package, such as `proto::raft::v1`.
 #[allow(clippy::all)]
 pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/quorate.rs"));
@@ -74,12 +74,12 @@ pub mod proto {
     /// Encoded `FileDescriptorSet` of every package, for gRPC reflection.
     pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/quorate.descriptors"));
 
-    /// The same, to look things up in.
+    /// The decoded form of [`DESCRIPTORS`].
     pub static POOL: std::sync::LazyLock<prost_reflect::DescriptorPool> = std::sync::LazyLock::new(|| {
         prost_reflect::DescriptorPool::decode(DESCRIPTORS).expect("the build made them")
     });
 
-    /// The method at `/PACKAGE.SERVICE/METHOD`.
+    /// Returns the method at `/PACKAGE.SERVICE/METHOD`.
     pub fn method(path: &str) -> Option<prost_reflect::MethodDescriptor> {
         let (service, method) = path.strip_prefix('/')?.split_once('/')?;
         POOL.get_service_by_name(service)?.methods().find(|m| m.name() == method)
