@@ -12,10 +12,10 @@ use crate::{
 
 /// Asserts that `quorate serve` exits with 1, prints all `fragments`, and creates no data directory.
 fn does_not_start(node: &Node, fragments: &[&str]) {
-    let ran = quorate(&["serve", "--config", &node.config()]);
-    assert_eq!(ran.code, 1, "{}{}", ran.out, ran.err);
+    let output = quorate(&["serve", "--config", &node.config()]);
+    assert_eq!(output.code, 1, "{}{}", output.out, output.err);
     for fragment in fragments {
-        assert!(ran.err.contains(fragment), "{}\nlacks {fragment}", ran.err);
+        assert!(output.err.contains(fragment), "{}\nlacks {fragment}", output.err);
     }
     assert!(!node.folder.join("data").exists(), "a failed start must not create the data directory");
 }

@@ -73,10 +73,10 @@ fn a_node_does_not_start_without_room() {
     let node = Node::new(1, folder.path(), "plaintext = true");
     let data = node.folder.join("data");
     let Some(_disk) = Disk::mount(&data, 48) else { return };
-    let ran = quorate(&["serve", "--config", &node.config()]);
-    assert_eq!(ran.code, 1, "{}", ran.err);
+    let output = quorate(&["serve", "--config", &node.config()]);
+    assert_eq!(output.code, 1, "{}", output.err);
     for word in [data.to_str().unwrap(), "bytes free", "at least 67108864", "free some space"] {
-        assert!(ran.err.contains(word), "{} lacks {word}", ran.err);
+        assert!(output.err.contains(word), "{} lacks {word}", output.err);
     }
     assert_eq!(fs::read_dir(&data).unwrap().count(), 0, "a failed start must leave the data directory empty");
 }

@@ -19,8 +19,13 @@ fn flags_that_a_command_cannot_honour_are_refused() {
         ("proxy --stale", "--stale"),
         ("--json completions bash", "--json"),
     ] {
-        let ran = quorate(&command.split(' ').collect::<Vec<_>>());
-        assert!(ran.code == 2 && ran.err.contains(flag), "{command}: exit code {}: {}", ran.code, ran.err);
+        let output = quorate(&command.split(' ').collect::<Vec<_>>());
+        assert!(
+            output.code == 2 && output.err.contains(flag),
+            "{command}: exit code {}: {}",
+            output.code,
+            output.err
+        );
     }
 }
 
@@ -44,7 +49,7 @@ fn checking_a_file_warns_of_missing_roles_and_refuses_rules_that_cannot_match() 
         ("proxy_header = 'X-User'\nproxies = ['10.0.0.0/8']", "rights.proxies"),
         ("proxy_header = 'X User:'\nproxies = ['10.0.0.5']", "rights.proxy_header"),
     ] {
-        let ran = check(rights);
-        assert!(ran.code == 1 && ran.err.contains(key), "{rights}: {}", ran.err);
+        let output = check(rights);
+        assert!(output.code == 1 && output.err.contains(key), "{rights}: {}", output.err);
     }
 }

@@ -245,8 +245,8 @@ impl Group {
 
     pub fn leader(&self) -> Option<usize> {
         (1..=self.nodes.len()).find_map(|n| {
-            let ran = self.at(n, &["nodes", "status", "--json", "--timeout", "5s"]);
-            let status: Value = serde_json::from_str(&ran.out).ok()?;
+            let output = self.at(n, &["nodes", "status", "--json", "--timeout", "5s"]);
+            let status: Value = serde_json::from_str(&output.out).ok()?;
             status["leader"].as_u64().map(|id| id as usize)
         })
     }

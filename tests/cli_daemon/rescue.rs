@@ -54,8 +54,8 @@ fn a_backup_becomes_a_group() {
     until("the policy is set", || group.at(1, &["policy", "set", "lag_s=44"]).code == 0);
     let backup = group.folder.path().join("backup");
     let backup = backup.to_str().unwrap();
-    let ran = group.at(1, &["nodes", "backup", backup]);
-    assert_eq!(ran.code, 0, "{}", ran.err);
+    let output = group.at(1, &["nodes", "backup", backup]);
+    assert_eq!(output.code, 0, "{}", output.err);
     assert!(
         !fs::read(backup).unwrap().windows(11).any(|w| w == b"canary-5b1d"),
         "a password is in the backup"
@@ -70,11 +70,11 @@ fn a_backup_becomes_a_group() {
     fs::remove_dir_all(group.nodes[1].folder.join("data")).unwrap();
     let broken = group.folder.path().join("broken");
     fs::write(&broken, "nonsense").unwrap();
-    let ran = quorate(&["nodes", "restore", "--config", &config, broken.to_str().unwrap()]);
-    assert_eq!(ran.code, 1, "{}", ran.out);
-    assert!(ran.err.contains("broken was not restored"), "{}", ran.err);
-    let ran = quorate(&["nodes", "restore", "--config", &config, backup]);
-    assert_eq!(ran.code, 0, "{}", ran.err);
+    let output = quorate(&["nodes", "restore", "--config", &config, broken.to_str().unwrap()]);
+    assert_eq!(output.code, 1, "{}", output.out);
+    assert!(output.err.contains("broken was not restored"), "{}", output.err);
+    let output = quorate(&["nodes", "restore", "--config", &config, backup]);
+    assert_eq!(output.code, 0, "{}", output.err);
     group.nodes[1].start();
     lives(&group, 2, 44);
 }

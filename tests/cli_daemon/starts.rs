@@ -11,9 +11,13 @@ fn a_taken_port_is_named_with_its_key() {
         let node = Node::new(1, folder.path(), "plaintext = true");
         let port = if key == "node" { node.node_port } else { node.client_port };
         let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
-        let ran = quorate(&["serve", "--config", &node.config()]);
-        assert_eq!(ran.code, 1);
-        assert!(ran.err.contains(&format!("`listen.{key}`")) && ran.err.contains("in use"), "{}", ran.err);
+        let output = quorate(&["serve", "--config", &node.config()]);
+        assert_eq!(output.code, 1);
+        assert!(
+            output.err.contains(&format!("`listen.{key}`")) && output.err.contains("in use"),
+            "{}",
+            output.err
+        );
         assert!(!node.folder.join("data").exists(), "a failed start must not create the data directory");
     }
 }
@@ -42,9 +46,9 @@ fn a_directory_of_another_node_is_refused() {
     one.kill();
     let text = fs::read_to_string(one.config()).unwrap().replace("node_id = 1", "node_id = 2");
     fs::write(one.config(), text).unwrap();
-    let ran = quorate(&["serve", "--config", &one.config()]);
-    assert_eq!(ran.code, 1);
-    assert!(ran.err.contains("node 1") && ran.err.contains("data"), "{}", ran.err);
+    let output = quorate(&["serve", "--config", &one.config()]);
+    assert_eq!(output.code, 1);
+    assert!(output.err.contains("node 1") && output.err.contains("data"), "{}", output.err);
 }
 
 #[test]
@@ -60,7 +64,7 @@ fn a_node_told_to_stop_stops() {
 fn checking_a_file_starts_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::new(1, folder.path(), "plaintext = true");
-    let ran = quorate(&["serve", "--config", &node.config(), "--check"]);
-    assert_eq!((ran.code, ran.out.contains("is valid")), (0, true), "{}", ran.err);
+    let output = quorate(&["serve", "--config", &node.config(), "--check"]);
+    assert_eq!((output.code, output.out.contains("is valid")), (0, true), "{}", output.err);
     assert!(!node.folder.join("data").exists());
 }

@@ -45,8 +45,8 @@ fn certificates_bind_nodes_and_clients() {
     assert_eq!(events.iter().filter(|event| event["by"] == by).count(), 3, "{events:?}");
     for who in ["", "mallory"] {
         group.client = with(who);
-        let ran = group.at(1, &["clusters"]);
-        assert_eq!(ran.code, 3, "`{who}` was accepted: {}{}", ran.out, ran.err);
+        let output = group.at(1, &["clusters"]);
+        assert_eq!(output.code, 3, "`{who}` was accepted: {}{}", output.out, output.err);
     }
     let endpoint = format!("127.0.0.1:{}", group.nodes[0].node_port);
     let mut words = vec![
@@ -58,7 +58,11 @@ fn certificates_bind_nodes_and_clients() {
     ];
     words.extend(["--tls-ca".into(), path("node1/node-ca.pem")]);
     words.extend(["--tls-cert".into(), path("mallory.pem"), "--tls-key".into(), path("mallory.key")]);
-    let ran = quorate(&words.iter().map(String::as_str).collect::<Vec<_>>());
-    assert_ne!(ran.code, 0, "a certificate from the nodes' CA must not make a client a node: {}", ran.out);
+    let output = quorate(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_ne!(
+        output.code, 0,
+        "a certificate from the nodes' CA must not make a client a node: {}",
+        output.out
+    );
     group.client = with("anna");
 }

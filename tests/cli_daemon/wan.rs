@@ -17,15 +17,15 @@ fn a_group_with_the_wan_profile_survives_its_leader() {
     group.nodes[leader - 1].kill();
     let other = leader % 3 + 1;
     until("another node is the leader", || {
-        let ran = group.at(other, &["nodes", "status", "--json", "--timeout", "5s"]);
-        let status: serde_json::Value = serde_json::from_str(&ran.out).unwrap_or_default();
+        let output = group.at(other, &["nodes", "status", "--json", "--timeout", "5s"]);
+        let status: serde_json::Value = serde_json::from_str(&output.out).unwrap_or_default();
         status["leader"].as_u64().is_some_and(|id| id as usize != leader)
     });
     until("a change is accepted", || group.at(other, &["policy", "set", "drain_deadline_ms=9000"]).code == 0);
     // A restarted node catches up without an operator's help.
     group.nodes[leader - 1].start();
     until("the restarted node has caught up", || {
-        let ran = group.at(leader, &["--stale", "policy", "get"]);
-        ran.out.contains("9000") && ran.out.contains("17")
+        let output = group.at(leader, &["--stale", "policy", "get"]);
+        output.out.contains("9000") && output.out.contains("17")
     });
 }

@@ -32,8 +32,13 @@ pub async fn fails_until_the_marker_is_replaced(flavor: Flavor) {
     let second = new_group();
     let take_over = || second.at(1, &["take-over", &address, "--request-id", "once"]);
     for _ in 0..2 {
-        let ran = take_over();
-        assert!(ran.code == 1 && ran.err.contains("it was not taken over"), "{} {}", ran.out, ran.err);
+        let output = take_over();
+        assert!(
+            output.code == 1 && output.err.contains("it was not taken over"),
+            "{} {}",
+            output.out,
+            output.err
+        );
     }
     primary.sql("SET GLOBAL read_only=OFF").await;
     until("the take-over succeeds", || take_over().code == 0);
