@@ -204,7 +204,7 @@ impl Board {
             let before = (known.epoch, known.primary.clone());
             update(known);
             if before != (known.epoch, known.primary.clone()) {
-                let primary = known.primary.as_ref().map_or_else(|| "nobody".to_owned(), ToString::to_string);
+                let primary = known.primary.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
                 tracing::info!(cluster = name, epoch = known.epoch, %primary, "primary changed");
             }
             for listener in listeners.iter().filter(|one| one.wish.cluster == *name) {
