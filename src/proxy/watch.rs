@@ -142,7 +142,7 @@ impl Watcher {
                 });
             }
             if !names.is_empty() && self.board.see(&self.node.name, health) {
-                tracing::info!(node = self.node.name, "heard");
+                tracing::info!(node = self.node.name, "connected to the node");
             }
             names.clear();
             tokio::select! {
