@@ -177,5 +177,5 @@ pub async fn take_over_from(group: &dyn Group, server: &Server) -> Told {
 
 /// Returns the address for an error message, or a placeholder if no candidate was chosen.
 pub fn or_nobody(address: &str) -> &str {
-    if address.is_empty() { "nobody" } else { address }
+    if address.is_empty() { "a new primary" } else { address }
 }
