@@ -10,6 +10,8 @@ mod board;
 mod dial;
 mod facts;
 mod files;
+#[cfg(test)]
+mod fixtures;
 mod forward;
 mod given;
 mod handshake;

@@ -198,110 +198,85 @@ impl Known {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn db(port: u16) -> Address {
-        Address::new("db", port)
-    }
-
-    fn reading(index: u64, epoch: u64, port: u16) -> Reading {
-        let (cluster, replicas) = ("c".to_owned(), Vec::new());
-        Reading { index, cluster, epoch, primary: Some(db(port)), idle: true, hears_primary: true, replicas }
-    }
-
-    fn known() -> Known {
-        let mut known = Known::default();
-        known.read(reading(10, 1, 1), None);
-        known
-    }
+    use crate::proxy::fixtures::{db, replica, snapshot, view_with};
 
     #[test]
     fn stale_reports_do_not_restore_the_old_primary() {
-        let mut known = known();
-        known.read(reading(20, 2, 2), None);
-        known.read(reading(15, 1, 1), None);
-        assert_eq!(known.primary, Some(db(2)));
-        known.hear(12, Told::Promoted(db(1)));
-        assert_eq!((known.primary, known.epoch), (Some(db(2)), 2));
+        let mut view = view_with(Vec::new());
+        view.read(snapshot(20, 2, 2), None);
+        view.read(snapshot(15, 1, 1), None);
+        assert_eq!(view.primary, Some(db(2)));
+        view.hear(12, Told::Promoted(db(1)));
+        assert_eq!((view.primary, view.epoch), (Some(db(2)), 2));
     }
 
     #[test]
     fn an_older_linearizable_snapshot_resets_the_view() {
-        let mut known = known();
+        let mut view = view_with(Vec::new());
         // Another node reported a newer index after this read was sent.
-        assert!(!known.read(reading(3, 1, 3), Some(9)));
-        assert!(known.read(reading(3, 1, 3), Some(10)));
-        assert_eq!((known.primary, known.index), (Some(db(3)), 3));
+        assert!(!view.read(snapshot(3, 1, 3), Some(9)));
+        assert!(view.read(snapshot(3, 1, 3), Some(10)));
+        assert_eq!((view.primary, view.index), (Some(db(3)), 3));
     }
 
     #[test]
     fn replicas_keep_their_state_while_the_primary_is_down() {
-        let replica = |in_time| {
-            let (address, datacenter) = (db(2), String::new());
-            Replica {
-                address,
-                datacenter,
-                in_service: true,
-                answers: true,
-                full: false,
-                replicates: in_time,
-                in_time,
-                lag_s: None,
-            }
-        };
-        let mut known = known();
-        known.read(Reading { replicas: vec![replica(true)], ..reading(11, 1, 1) }, None);
-        let without = Reading { hears_primary: false, replicas: vec![replica(false)], ..reading(12, 1, 1) };
-        known.read(without, None);
-        assert_eq!(known.replicas, [replica(true)]);
+        let healthy = replica(2, "", 0);
+        let stopped = Replica { replicates: false, in_time: false, lag_s: None, ..healthy.clone() };
+        let mut view = view_with(Vec::new());
+        view.read(Reading { replicas: vec![healthy.clone()], ..snapshot(11, 1, 1) }, None);
+        let primary_down = Reading { hears_primary: false, replicas: vec![stopped], ..snapshot(12, 1, 1) };
+        view.read(primary_down, None);
+        assert_eq!(view.replicas, [healthy]);
         // With two writable servers the node reports no primary, and the last known one stays in use.
-        known.read(Reading { primary: None, ..reading(13, 1, 1) }, None);
-        assert_eq!(known.primary, Some(db(1)));
+        view.read(Reading { primary: None, ..snapshot(13, 1, 1) }, None);
+        assert_eq!(view.primary, Some(db(1)));
     }
 
     #[test]
     fn no_primary_is_used_during_a_promotion() {
-        let mut known = known();
-        known.hear(12, Told::Promoting(None));
-        assert!(known.is_between());
+        let mut view = view_with(Vec::new());
+        view.hear(12, Told::Promoting(None));
+        assert!(view.is_between());
         // A snapshot from a node that has not applied the event yet.
-        known.read(reading(11, 1, 1), None);
-        assert!(known.is_between());
-        known.read(Reading { idle: false, ..reading(12, 1, 1) }, None);
-        assert!(known.is_between());
-        known.hear(13, Told::Promoted(db(2)));
-        assert!(!known.is_between());
-        assert_eq!((known.primary.clone(), known.epoch), (Some(db(2)), 2));
+        view.read(snapshot(11, 1, 1), None);
+        assert!(view.is_between());
+        view.read(Reading { idle: false, ..snapshot(12, 1, 1) }, None);
+        assert!(view.is_between());
+        view.hear(13, Told::Promoted(db(2)));
+        assert!(!view.is_between());
+        assert_eq!((view.primary.clone(), view.epoch), (Some(db(2)), 2));
         // The same events arrive again from a lagging node.
-        known.hear(12, Told::Promoting(None));
-        known.hear(13, Told::Promoted(db(2)));
-        assert!(!known.is_between());
-        assert_eq!(known.epoch, 2);
+        view.hear(12, Told::Promoting(None));
+        view.hear(13, Told::Promoted(db(2)));
+        assert!(!view.is_between());
+        assert_eq!(view.epoch, 2);
     }
 
     #[test]
     fn an_aborted_promotion_keeps_the_old_primary() {
-        let mut known = known();
-        known.hear(12, Told::Promoting(None));
-        known.hear(14, Told::Settled);
-        assert_eq!((known.is_between(), known.primary.clone()), (false, Some(db(1))));
+        let mut view = view_with(Vec::new());
+        view.hear(12, Told::Promoting(None));
+        view.hear(14, Told::Settled);
+        assert_eq!((view.is_between(), view.primary.clone()), (false, Some(db(1))));
         // If the final event is missed, the next snapshot ends the promotion.
-        known.hear(16, Told::Promoting(None));
-        known.read(reading(20, 1, 1), None);
-        assert!(!known.is_between());
+        view.hear(16, Told::Promoting(None));
+        view.read(snapshot(20, 1, 1), None);
+        assert!(!view.is_between());
     }
 
     #[test]
     fn an_abandoned_switchover_routes_to_the_old_primary() {
-        let mut known = known();
-        known.hear(11, Told::Holding);
-        known.hear(12, Told::Promoting(Some(db(2))));
-        known.hear(11, Told::HoldExpired);
-        assert_eq!((known.is_held(), known.candidate()), (false, Some(&db(2))));
-        known.hear(11, Told::SwitchoverAbandoned);
-        assert!(!known.is_between());
+        let mut view = view_with(Vec::new());
+        view.hear(11, Told::Holding);
+        view.hear(12, Told::Promoting(Some(db(2))));
+        view.hear(11, Told::HoldExpired);
+        assert_eq!((view.is_held(), view.candidate()), (false, Some(&db(2))));
+        view.hear(11, Told::SwitchoverAbandoned);
+        assert!(!view.is_between());
         // The timer of an earlier switchover does not end a later failover.
-        known.hear(20, Told::Promoting(Some(db(2))));
-        known.hear(11, Told::SwitchoverAbandoned);
-        assert!(known.is_between());
+        view.hear(20, Told::Promoting(Some(db(2))));
+        view.hear(11, Told::SwitchoverAbandoned);
+        assert!(view.is_between());
     }
 }

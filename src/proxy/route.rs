@@ -87,49 +87,22 @@ fn to_replicas(known: &Known, max_lag_s: Option<u64>, datacenter: Option<&str>, 
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::facts::{Reading, Told},
-        *,
+    use super::*;
+    use crate::proxy::{
+        facts::Told,
+        fixtures::{db, replica, view_with},
     };
-
-    fn db(port: u16) -> Address {
-        Address::new("db", port)
-    }
-
-    fn replica(port: u16, datacenter: &str, lag_s: u64) -> Replica {
-        let (address, datacenter) = (db(port), datacenter.to_owned());
-        Replica {
-            address,
-            datacenter,
-            in_service: true,
-            answers: true,
-            full: false,
-            replicates: true,
-            in_time: lag_s <= 10,
-            lag_s: Some(lag_s),
-        }
-    }
-
-    fn known(replicas: Vec<Replica>) -> Known {
-        let mut known = Known::default();
-        let (cluster, primary) = ("c".to_owned(), Some(db(1)));
-        known.read(
-            Reading { index: 1, cluster, epoch: 1, primary, idle: true, hears_primary: true, replicas },
-            None,
-        );
-        known
-    }
 
     #[test]
     fn connections_to_a_replaced_primary_are_closed() {
-        let mut known = known(vec![replica(2, "", 0)]);
-        let before = Route::of(&known, &To::Primary);
+        let mut view = view_with(vec![replica(2, "", 0)]);
+        let before = Route::of(&view, &To::Primary);
         assert!(before.leads_to(&db(1)) && before.lets_stay(&db(1)) && !before.lets_stay(&db(2)));
-        known.hear(2, Told::Promoting(None));
-        let between = Route::of(&known, &To::Primary);
+        view.hear(11, Told::Promoting(None));
+        let between = Route::of(&view, &To::Primary);
         assert!(between.groups.is_empty() && !between.lets_stay(&db(1)));
-        known.hear(3, Told::Promoted(db(2)));
-        let after = Route::of(&known, &To::Primary);
+        view.hear(12, Told::Promoted(db(2)));
+        let after = Route::of(&view, &To::Primary);
         assert!(after.leads_to(&db(2)) && !after.lets_stay(&db(1)));
     }
 
@@ -141,11 +114,11 @@ mod tests {
 
     #[test]
     fn replicas_are_chosen_by_lag_then_datacenter_then_connections() {
-        let known =
-            known(vec![replica(2, "a", 0), replica(3, "b", 3), replica(4, "b", 7), replica(5, "b", 60)]);
+        let view =
+            view_with(vec![replica(2, "a", 0), replica(3, "b", 3), replica(4, "b", 7), replica(5, "b", 60)]);
         let groups_for = |max_lag_s, datacenter: Option<&str>, or_primary| {
             let to = To::Replicas { max_lag_s, datacenter: datacenter.map(str::to_owned), or_primary };
-            Route::of(&known, &to).groups
+            Route::of(&view, &to).groups
         };
         assert_eq!(groups_for(None, None, false), [vec![db(2), db(3), db(4)]]);
         assert_eq!(groups_for(Some(5), Some("b"), false), [vec![db(3)], vec![db(2)]]);
@@ -160,9 +133,9 @@ mod tests {
 
     #[test]
     fn lagging_replicas_keep_connections_but_out_of_service_replicas_do_not() {
-        let aside = Replica { in_service: false, ..replica(3, "", 0) };
+        let out_of_service = Replica { in_service: false, ..replica(3, "", 0) };
         let route = Route::of(
-            &known(vec![replica(2, "", 60), aside]),
+            &view_with(vec![replica(2, "", 60), out_of_service]),
             &To::Replicas { max_lag_s: None, datacenter: None, or_primary: false },
         );
         assert!(route.groups.is_empty());
