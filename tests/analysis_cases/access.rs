@@ -1,5 +1,6 @@
-//! What was tried on a server beforehand, in the words of the scenario tables: `lacks denied no_replication auto_failover`. Each
-//! is of a server that has all else.
+//! Scenario keywords for the results of a server's access check: `lacks=PRIVILEGE`, `denied`,
+//! `no_replication` and `auto_failover`. Each keyword introduces one defect into an otherwise correctly
+//! configured server.
 
 use std::sync::Arc;
 
@@ -11,11 +12,11 @@ use quorate::model::{
 
 use crate::fleet::Fleet;
 
-/// Whether the word is one of these; then it is done.
+/// Applies the keyword if it belongs to this module, and returns whether it did.
 pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
     let mut access = fleet.observation(name).access.as_deref().cloned().unwrap_or_else(all);
     match word {
-        // `+` for a blank.
+        // In the tables, `+` stands for a space.
         "lacks" => access.grants = Some(grants(&value.replace('+', " "))),
         "denied" => {
             let why = "Access denied for user 'repl'@'10.0.0.9' (using password: YES)".into();
@@ -52,7 +53,7 @@ fn login(may_replicate: bool) -> Login {
     Login::Works { account: "'repl'@'%'".into(), may_replicate: Some(may_replicate), over_tls: true }
 }
 
-/// As MySQL tells the grants of the README, without one.
+/// Returns the grants from the README as MySQL's `SHOW GRANTS` prints them, minus the privilege `without`.
 fn grants(without: &str) -> Grants {
     let lines = [
         "GRANT RELOAD, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO `quorate`@`%`",

@@ -1,5 +1,5 @@
-//! The desired state in the words of the scenario tables: `wants_acks=N`, `unknown_acker` and `wants_pair=SERVER` of the primary;
-//! `wants_ack=on|off` and `ack=on|off` of a replica.
+//! Scenario keywords for the desired state: `wants_acks=N`, `unknown_acker` and `wants_pair=SERVER` on the
+//! primary; `wants_ack=on|off` and `ack=on|off` on a replica.
 
 use quorate::{
     core::structure::{
@@ -11,7 +11,7 @@ use quorate::{
 
 use crate::fleet::Fleet;
 
-/// Applies the word if it is one of these, and returns whether it was.
+/// Applies the keyword if it belongs to this module, and returns whether it did.
 pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
     let server = ServerId(name.into());
     match word {

@@ -1,4 +1,4 @@
-//! Builds what the analysis judges: a cluster, and one node's observations of its members.
+//! Builds the input of the analysis: a cluster, and one node's observations of its members.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,10 +24,10 @@ use quorate::{
     },
 };
 
-/// The node's clock at the time of judging. Everything is given as so many milliseconds ago.
+/// The node's clock when the analysis runs. Tests give all other times as milliseconds before it.
 pub const NOW_MS: u64 = 1_000_000;
 
-/// A cluster under construction, and what one node has seen of it.
+/// A cluster under construction, with one node's observations of it.
 pub struct Fleet {
     pub cluster: Cluster,
     pub observations: BTreeMap<ServerId, Observation>,
@@ -40,7 +40,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// A MySQL cluster whose primary is called `primary`.
+    /// Creates a MySQL cluster, still without members, whose primary is named `primary`.
     pub fn new(primary: &str) -> Self {
         let cluster = Cluster {
             primary: Some(ServerId(primary.into())),
@@ -58,7 +58,7 @@ impl Fleet {
         }
     }
 
-    /// Adds a member, healthy and seen 100 ms ago, that replicates from `source`.
+    /// Adds a healthy member that replicates from `source` and responded to a probe 100 ms ago.
     pub fn add(&mut self, name: &str, address: Address, source: Option<&str>) {
         let server = ServerId(name.into());
         let number = self.cluster.members.len() as u32 + 1;
@@ -85,7 +85,7 @@ impl Fleet {
         self.observations.insert(server, observation);
     }
 
-    /// Where a member listens; an address of its own where it is not known (yet).
+    /// Returns a member's address, or `NAME:3306` if the member has not been added yet.
     pub fn address_of(&self, name: &str) -> Address {
         let member = self.cluster.members.get(&ServerId(name.into()));
         member.map(|m| m.address.clone()).unwrap_or_else(|| Address::new(name, 3306))
@@ -96,12 +96,12 @@ impl Fleet {
     }
 
     pub fn facts(&mut self, name: &str) -> &mut ServerFacts {
-        Arc::make_mut(self.observation(name).facts.as_mut().expect("it has facts"))
+        Arc::make_mut(self.observation(name).facts.as_mut().expect("the server has been probed"))
     }
 
-    /// The channel of a replica.
+    /// Returns a replica's first replication channel.
     pub fn channel(&mut self, name: &str) -> &mut Channel {
-        self.facts(name).channels.first_mut().expect("it is a replica")
+        self.facts(name).channels.first_mut().expect("the server is a replica")
     }
 
     pub fn downtime(&mut self, name: &str) {
@@ -123,7 +123,7 @@ impl Fleet {
         }
     }
 
-    /// A standing order about a member, by its cause.
+    /// Adds a rejoin task with the given cause for a member.
     pub fn order(&mut self, name: &str, cause: &str) {
         let member = &self.cluster.members[&ServerId(name.into())];
         let order = StandingOrder {
@@ -153,12 +153,12 @@ impl Fleet {
     }
 }
 
-/// So many milliseconds before now.
+/// Returns the time `ms` milliseconds before [`NOW_MS`].
 pub fn ago(ms: u64) -> u64 {
     NOW_MS - ms
 }
 
-/// The identity of a server, as a GTID names it.
+/// Derives a server's UUID, as used in GTIDs, from its name.
 pub fn uuid_of(name: &str) -> String {
     let number = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(257).wrapping_add(u64::from(byte)));
     format!("00000000-0000-4000-8000-{:012x}", number & 0xffff_ffff_ffff)

@@ -1,5 +1,6 @@
-//! The judging of primaries as data: scenario tables in this repository's own words (`tests/scenarios/analysis`), and
-//! the cases of a peer (`tests/cases/analysis`). One builder makes clusters and observations for both.
+//! Data-driven tests of failure analysis: Quorate's own scenario tables (`tests/scenarios/analysis`) and
+//! cases taken from orchestrator (`tests/cases/analysis`). Both use the same builder for clusters and
+//! observations.
 
 mod access;
 mod desired;

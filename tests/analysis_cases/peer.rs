@@ -1,7 +1,9 @@
-//! Cases of a peer, through an adapter outside the core: a state of servers, and what orchestrator says of it. The general rules
-//! judge them; where these decide otherwise on purpose, the reason stands here by name of the problem, not of the case.
+//! Compares Quorate with orchestrator. Each case holds the state of some servers and orchestrator's analysis
+//! of it. An adapter converts the state and runs Quorate's normal analysis on it. Intended differences are
+//! listed here by problem name, not by case.
 //!
-//! `cargo chaos case FILE...` judges others (`QUORATE_CASES`, paths separated by `:`).
+//! `cargo chaos case FILE...` runs other case files (it sets `QUORATE_CASES` to their paths, separated by
+//! `:`).
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -26,13 +28,13 @@ use serde_json::Value;
 
 use crate::fleet::{Fleet, ago};
 
-/// What became of a case.
+/// The result of comparing Quorate with orchestrator on one case.
 #[derive(Debug, PartialEq)]
 enum Judged {
     Pass,
     OnPurpose(Vec<&'static str>),
     Differs(String),
-    /// Not a question that Quorate answers by a general rule.
+    /// The case tests a command that has no equivalent in Quorate's analysis or planning.
     NotAsked(String),
 }
 
@@ -41,29 +43,30 @@ impl Judged {
         match self {
             Self::Pass => "pass".into(),
             Self::OnPurpose(why) => format!("differs on purpose: {}", why.join("; ")),
-            Self::Differs(how) => format!("DIFFERS: {how}"),
-            Self::NotAsked(what) => format!("not judged: {what}"),
+            Self::Differs(details) => format!("DIFFERS: {details}"),
+            Self::NotAsked(command) => format!("not judged: {command}"),
         }
     }
 }
 
-/// A server that answers in part is one that does not answer, to a probe that is one round trip.
-const IN_PART: &str = "a server that answered in part did not answer";
+/// Quorate's probe is a single round trip, so it has no equivalent of orchestrator's partially successful
+/// check.
+const IN_PART: &str = "a partially successful check counts as no response";
 
-/// Whose name for a problem is not said where the other one says it, and why.
+/// Problems that Quorate and orchestrator intentionally report differently, each with the reason.
 const ON_PURPOSE: [(&str, &str); 2] = [
     (
         "ErrantGTIDStructureWarning",
-        "it is said of the replica that holds the transactions, not of its source",
+        "Quorate reports errant transactions on the replica that has them, not on its source",
     ),
     (
         "FirstTierReplicaFailingToConnectToMaster",
-        "that a replica cannot reach a primary which answers nobody is told with the primary, not a second time",
+        "if the primary is unreachable, Quorate reports that once and not again for each replica",
     ),
 ];
 
 #[test]
-fn each_case_is_judged_as_the_peer_judges_it_or_otherwise_on_purpose() {
+fn every_case_matches_orchestrator_or_differs_intentionally() {
     let folder = format!("{}/tests/cases", env!("CARGO_MANIFEST_DIR"));
     let folders = ["analysis", "command"].map(|kind| format!("{folder}/{kind}"));
     let files = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("the folder of cases"));
@@ -82,7 +85,7 @@ fn each_case_is_judged_as_the_peer_judges_it_or_otherwise_on_purpose() {
     );
 }
 
-/// Those that somebody names.
+/// Runs the case files named in `QUORATE_CASES`, if it is set.
 #[test]
 fn named_cases() {
     let Ok(files) = std::env::var("QUORATE_CASES") else { return };
@@ -101,32 +104,33 @@ fn named_cases() {
 fn judge(file: &PathBuf) -> Judged {
     let text = match fs::read_to_string(file) {
         Ok(text) => text,
-        Err(error) => return Judged::Differs(format!("it cannot be read: {error}")),
+        Err(error) => return Judged::Differs(format!("cannot read the file: {error}")),
     };
     let case: Value = match serde_json::from_str(&text) {
         Ok(case) => case,
-        Err(error) => return Judged::Differs(format!("it is no JSON: {error}")),
+        Err(error) => return Judged::Differs(format!("the file is not valid JSON: {error}")),
     };
     match (case["kind"].as_str(), case["command"]["name"].as_str()) {
         (Some("analysis"), _) => analysis(&case),
         (_, Some("get-candidate-replica")) => answer(&case, candidate(&case)),
         (_, Some("internal-suggest-promoted-replacement")) => answer(&case, replacement(&case)),
-        (_, command) => Judged::NotAsked(command.unwrap_or("it names no command").to_owned()),
+        (_, command) => Judged::NotAsked(command.unwrap_or("the case names no command").to_owned()),
     }
 }
 
 fn analysis(case: &Value) -> Judged {
     let fleet = fleet(case);
-    let said = |problem: &quorate::core::analysis::problem::Problem| {
-        // What is known of a server in downtime is told, but not loudly.
-        let is_loud = problem.severity != Severity::Info || !fleet.downtimes.contains_key(&problem.subject);
-        Some((problem.orchestrator.filter(|_| is_loud)?.to_owned(), problem.address.to_string()))
+    let as_reported = |problem: &quorate::core::analysis::problem::Problem| {
+        // A server in downtime only gets informational problems, which are left out of the comparison.
+        let is_reported =
+            problem.severity != Severity::Info || !fleet.downtimes.contains_key(&problem.subject);
+        Some((problem.orchestrator.filter(|_| is_reported)?.to_owned(), problem.address.to_string()))
     };
-    let mut ours: Vec<(String, String)> = fleet.problems().iter().filter_map(said).collect();
+    let mut ours: Vec<(String, String)> = fleet.problems().iter().filter_map(as_reported).collect();
     let expected = case["expect"].as_array().expect("a list");
-    let word = |value: &Value| value.as_str().expect("a text").to_owned();
+    let string = |value: &Value| value.as_str().expect("a string").to_owned();
     let mut theirs: Vec<(String, String)> =
-        expected.iter().map(|e| (word(&e["analysis"]), word(&e["server"]))).collect();
+        expected.iter().map(|e| (string(&e["analysis"]), string(&e["server"]))).collect();
     theirs.retain(|one| match ours.iter().position(|other| other == one) {
         Some(at) => {
             ours.remove(at);
@@ -134,23 +138,23 @@ fn analysis(case: &Value) -> Judged {
         }
         None => true,
     });
-    let in_part = |address: &str| {
+    let is_partial = |address: &str| {
         let servers = case["servers"].as_array().into_iter().flatten();
-        let in_part = |server: &&Value| server["last_check_partial_success"] == true;
-        servers.filter(in_part).any(|server| name(server) == address)
+        let is_partial = |server: &&Value| server["last_check_partial_success"] == true;
+        servers.filter(is_partial).any(|server| name(server) == address)
     };
     let reason = |(name, address): &(String, String)| {
         let by_name = ON_PURPOSE.iter().find(|(of, _)| of == name).map(|(_, why)| *why);
-        by_name.or_else(|| in_part(address).then_some(IN_PART))
+        by_name.or_else(|| is_partial(address).then_some(IN_PART))
     };
     let mut reasons: Vec<&'static str> = ours.iter().chain(&theirs).filter_map(reason).collect();
     reasons.dedup();
-    let left: Vec<&(String, String)> =
+    let unexplained: Vec<&(String, String)> =
         ours.iter().chain(&theirs).filter(|one| reason(one).is_none()).collect();
-    match (left.is_empty(), reasons.is_empty()) {
+    match (unexplained.is_empty(), reasons.is_empty()) {
         (true, true) => Judged::Pass,
         (true, false) => Judged::OnPurpose(reasons),
-        _ => Judged::Differs(format!("only here {ours:?}, only there {theirs:?}")),
+        _ => Judged::Differs(format!("only Quorate reports {ours:?}; only orchestrator reports {theirs:?}")),
     }
 }
 
@@ -159,19 +163,19 @@ fn answer(case: &Value, ours: Option<String>) -> Judged {
     let theirs = lines.and_then(|lines| lines.first()?.as_str()).map(str::to_owned);
     match ours == theirs {
         true => Judged::Pass,
-        false => Judged::Differs(format!("{ours:?} here, {theirs:?} there")),
+        false => Judged::Differs(format!("Quorate returns {ours:?}; orchestrator returns {theirs:?}")),
     }
 }
 
-/// Who would be promoted if the primary died now.
+/// Returns the address of the replica that would be promoted if the primary failed now.
 fn candidate(case: &Value) -> Option<String> {
     let (fleet, state) = state(case);
-    let mut sets = Sets::default();
+    let mut inputs = Sets::default();
     for (server, observation) in &fleet.observations {
         let facts = ServerFacts::clone(observation.facts.as_deref()?);
-        sets.facts.insert(server.clone(), facts);
+        inputs.facts.insert(server.clone(), facts);
     }
-    let wish = Previewed {
+    let request = Previewed {
         kind: Kind::Failover,
         to: None,
         waived: vec![],
@@ -180,11 +184,12 @@ fn candidate(case: &Value) -> Option<String> {
         semi_sync: None,
     };
     let cluster = &state.clusters[&fleet.cluster.id];
-    let decision = preview::decide(&state, cluster, &wish, &sets);
+    let decision = preview::decide(&state, cluster, &request, &inputs);
     decision.ok().map(|decision| decision.candidate.address.to_string())
 }
 
-/// Who takes over in a second step, once that server was promoted; itself, where nobody is preferred to it.
+/// Returns the server that would take over from the promoted one in a follow-up switchover, or the promoted
+/// server itself if no other is preferred.
 fn replacement(case: &Value) -> Option<String> {
     let (fleet, mut state) = state(case);
     let (old, promoted) = (case["command"]["instance"].as_str()?, case["command"]["destination"].as_str()?);
@@ -196,13 +201,13 @@ fn replacement(case: &Value) -> Option<String> {
         .iter()
         .filter_map(|(server, o)| Some((server.clone(), ServerFacts::clone(o.facts.as_deref()?))))
         .collect();
-    let home: Address = old.parse().ok()?;
-    let among = cluster.members.keys().collect();
-    let better = second_step::better(&state, &cluster, &home, &among, &facts);
+    let old_primary: Address = old.parse().ok()?;
+    let candidates = cluster.members.keys().collect();
+    let better = second_step::better(&state, &cluster, &old_primary, &candidates, &facts);
     Some(better.map_or_else(|| promoted.to_owned(), |member| member.address.to_string()))
 }
 
-/// The same as a group of nodes would have it on record.
+/// Converts a case to a fixture and the matching replicated state.
 fn state(case: &Value) -> (Fleet, State) {
     let fleet = fleet(case);
     let mut state = State::default();
@@ -217,13 +222,13 @@ fn state(case: &Value) -> (Fleet, State) {
     (fleet, state)
 }
 
-/// A case as a cluster and one node's observations of it.
+/// Converts a case to a cluster and one node's observations of it.
 fn fleet(case: &Value) -> Fleet {
     let servers = case["servers"].as_array().expect("a list of servers");
     let by_name: BTreeMap<String, &Value> = servers.iter().map(|s| (name(s), s)).collect();
-    let primary = servers.iter().find(|s| s["source"].is_null()).expect("one has no source");
+    let primary = servers.iter().find(|s| s["source"].is_null()).expect("one server has no source");
     let mut fleet = Fleet::new(&name(primary));
-    // Sources before their replicas, so that a channel finds its source's address.
+    // Add the primary first, so that its replicas' channels can look up its address.
     for server in servers.iter().filter(|s| s["source"].is_null()) {
         add(&mut fleet, server, &by_name);
     }
@@ -238,13 +243,17 @@ fn name(server: &Value) -> String {
 }
 
 fn add(fleet: &mut Fleet, server: &Value, all: &BTreeMap<String, &Value>) {
-    let own = name(server);
+    let server_name = name(server);
     let source = (!server["source"].is_null()).then(|| name(&server["source"]));
-    assert!(source.as_ref().is_none_or(|s| all.contains_key(s)), "{own} follows a stranger");
-    let address: Address = own.parse().expect("HOST:PORT");
-    fleet.add(&own, address, source.as_deref());
-    let facts = fleet.facts(&own);
-    // The base rows leave every replica writable, and say nothing by it.
+    assert!(
+        source.as_ref().is_none_or(|s| all.contains_key(s)),
+        "the source of {server_name} is not among the case's servers"
+    );
+    let address: Address = server_name.parse().expect("HOST:PORT");
+    fleet.add(&server_name, address, source.as_deref());
+    let facts = fleet.facts(&server_name);
+    // orchestrator's base rows leave every replica writable without meaning to test that, so treat replicas
+    // as read-only.
     facts.read_only = server["read_only"] == true || source.is_some();
     facts.super_read_only = None;
     facts.log_bin = server["log_bin"] == true;
@@ -256,54 +265,56 @@ fn add(fleet: &mut Fleet, server: &Value, all: &BTreeMap<String, &Value>) {
     let errant = server["gtid"]["errant"].as_str().unwrap_or_default();
     facts.executed = GtidSet::parse(Flavor::MySql, errant).expect("a set");
     if source.is_some() {
-        receive(fleet, &own, server);
+        receive(fleet, &server_name, server);
     } else {
-        semi_sync(fleet, &own, server);
+        semi_sync(fleet, &server_name, server);
     }
     let valid = if source.is_some() { "seen_since_last_check" } else { "last_check_valid" };
     if server[valid] != true {
-        // A check that got only part of an answer got none: Quorate's probe is one round trip.
+        // A partially successful check counts as no response, because Quorate's probe is a single round trip.
         let since = ago(server["seconds_since_last_seen"].as_u64().unwrap_or(60) * 1_000);
-        let observation = fleet.observation(&own);
+        let observation = fleet.observation(&server_name);
         observation.answered_ms = Some(since);
         observation.last_attempt = Some((ago(200), AttemptEnd::Silent { greeted: false }));
         observation.waiting_since_ms = Some(ago(150));
     }
     if server["downtimed"] == true {
-        fleet.downtime(&own);
+        fleet.downtime(&server_name);
     }
-    assert!(fleet.cluster.members.contains_key(&ServerId(own)));
+    assert!(fleet.cluster.members.contains_key(&ServerId(server_name)));
 }
 
-fn receive(fleet: &mut Fleet, own: &str, server: &Value) {
+fn receive(fleet: &mut Fleet, server_name: &str, server: &Value) {
     let running = server["io_running"] == true;
-    let error = server["last_io_error"].as_str().expect("a text");
-    // The peer takes a receiver that claims to be connected at its word.
-    fleet.observation(own).source_heard_ms = running.then(|| ago(100));
+    let error = server["last_io_error"].as_str().expect("a string");
+    // orchestrator trusts an IO thread that reports itself as running, so record recent traffic for it.
+    fleet.observation(server_name).source_heard_ms = running.then(|| ago(100));
     let number = server["exec_coordinates"]["pos"].as_u64().unwrap_or(4);
-    let channel = fleet.channel(own);
+    let channel = fleet.channel(server_name);
     channel.receiver = if running { Receiver::Running } else { Receiver::Stopped };
     channel.receiver_error = error.contains("connecting").then(|| (2003, error.to_owned()));
     channel.applier_running = server["sql_running"] == true;
     channel.lag_s = server["lag_seconds"].as_u64();
     channel.delay_s = server["sql_delay"].as_u64().unwrap_or(0);
-    // Any way to find the same event on another server.
+    // GTID and Pseudo-GTID both allow a position to be found on another server.
     let gtid = &server["gtid"];
     channel.by_gtid =
         [&gtid["auto_position"], &gtid["mariadb"], &server["pseudo_gtid"]].iter().any(|on| **on == true);
-    // What it got from its source, as far as that counts: a transaction a byte.
-    let source = channel.source_uuid.clone().expect("of its source");
+    // The cases only have binlog positions. Count one transaction per byte, which preserves the order of the
+    // replicas.
+    let source = channel.source_uuid.clone().expect("the channel has a source UUID");
     channel.received = GtidSet::parse(Flavor::MySql, &format!("{source}:1-{number}")).expect("a set");
 }
 
-/// The peer has no count of commits that wait; a position that stands still tells it.
-fn semi_sync(fleet: &mut Fleet, own: &str, server: &Value) {
-    let given = &server["semi_sync"];
-    let stands_s = server["binlog_unchanged_seconds"].as_u64().unwrap_or(0);
-    let semi = &mut fleet.facts(own).semi_sync;
-    semi.source_enabled = given["source_enabled"].as_bool();
-    semi.source_status = given["source_status"].as_bool();
-    semi.source_wait_for = given["wait_for_replica_count"].as_u64().map(|count| count as u32);
-    semi.source_clients = given["clients"].as_u64().map(|count| count as u32);
-    semi.source_waiting = Some(u32::from(stands_s >= 10));
+/// Sets the primary's semi-sync status. orchestrator does not count waiting commits, so they are inferred
+/// from a binlog position that has not moved for 10 s.
+fn semi_sync(fleet: &mut Fleet, server_name: &str, server: &Value) {
+    let status = &server["semi_sync"];
+    let unchanged_s = server["binlog_unchanged_seconds"].as_u64().unwrap_or(0);
+    let semi = &mut fleet.facts(server_name).semi_sync;
+    semi.source_enabled = status["source_enabled"].as_bool();
+    semi.source_status = status["source_status"].as_bool();
+    semi.source_wait_for = status["wait_for_replica_count"].as_u64().map(|count| count as u32);
+    semi.source_clients = status["clients"].as_u64().map(|count| count as u32);
+    semi.source_waiting = Some(u32::from(unchanged_s >= 10));
 }

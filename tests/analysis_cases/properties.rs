@@ -1,4 +1,4 @@
-//! What no observation whatever may lead to: promises of judging, over random observations.
+//! Property tests: guarantees of the failure analysis that must hold for any observations.
 
 use proptest::{
     prelude::*,
@@ -19,7 +19,7 @@ fn fixed(cases: u32) -> Config {
     Config { cases, rng_seed: RngSeed::Fixed(5), failure_persistence: None, ..Config::default() }
 }
 
-/// Milliseconds ago, with the interesting moments drawn often.
+/// Generates an age in milliseconds, biased towards the analysis's thresholds.
 fn moment() -> impl Strategy<Value = u64> {
     prop_oneof![0..400_u64, 400..1_400_u64, 1_100..1_300_u64, 1_000..5_000_u64, 0..NOW_MS]
 }
@@ -38,7 +38,7 @@ fn end() -> impl Strategy<Value = AttemptEnd> {
     ]
 }
 
-/// What one node has seen of one server, in numbers.
+/// The generated inputs for one node's observation of one server. Times are ages in milliseconds.
 #[derive(Debug, Clone)]
 struct Seen {
     answered: Option<u64>,
@@ -87,28 +87,28 @@ fn seen() -> impl Strategy<Value = Seen> {
     )
 }
 
-fn watch(fleet: &mut Fleet, name: &str, seen: &Seen) {
-    let o = fleet.observation(name);
-    o.watched_since_ms = seen.watched.map(ago);
-    o.answered_ms = seen.answered.map(ago);
-    o.last_attempt = seen.attempt.clone().map(|(at, end)| (ago(at), end));
-    o.waiting_since_ms = seen.waiting.map(ago);
-    o.source_heard_ms = seen.heard.map(ago);
-    o.source_noticed_ms = seen.noticed.map(ago);
-    o.source_lost_ms = seen.lost.map(ago);
+fn watch(fleet: &mut Fleet, name: &str, input: &Seen) {
+    let observation = fleet.observation(name);
+    observation.watched_since_ms = input.watched.map(ago);
+    observation.answered_ms = input.answered.map(ago);
+    observation.last_attempt = input.attempt.clone().map(|(at, end)| (ago(at), end));
+    observation.waiting_since_ms = input.waiting.map(ago);
+    observation.source_heard_ms = input.heard.map(ago);
+    observation.source_noticed_ms = input.noticed.map(ago);
+    observation.source_lost_ms = input.lost.map(ago);
     if name == "primary" {
         return;
     }
     let channel = fleet.channel(name);
-    channel.receiver = match seen.receiver {
+    channel.receiver = match input.receiver {
         0 => Receiver::Stopped,
         1 => Receiver::Connecting,
         _ => Receiver::Running,
     };
-    channel.receiver_error = seen.error.map(|number| (number, "text".to_owned()));
-    channel.heartbeat_period_ms = seen.heartbeat;
-    channel.heartbeat_age_ms = seen.heartbeat_age;
-    match seen.set_aside {
+    channel.receiver_error = input.error.map(|number| (number, "text".to_owned()));
+    channel.heartbeat_period_ms = input.heartbeat;
+    channel.heartbeat_age_ms = input.heartbeat_age;
+    match input.set_aside {
         0 => fleet.downtime(name),
         1 => drop(fleet.observations.remove(&ServerId(name.into()))),
         _ => {}
@@ -132,10 +132,10 @@ fn fleet() -> impl Strategy<Value = Fleet> {
     )
 }
 
-/// The newest sign that the primary's server process lives, by this node's own attempts.
+/// Returns the last time that this node's own probes showed the primary's process to be alive.
 fn last_life(fleet: &Fleet) -> Option<u64> {
-    let o = &fleet.observations[&ServerId("primary".into())];
-    let spoke = |end: &AttemptEnd| {
+    let observation = &fleet.observations[&ServerId("primary".into())];
+    let responded = |end: &AttemptEnd| {
         matches!(
             end,
             AttemptEnd::Answered
@@ -144,7 +144,9 @@ fn last_life(fleet: &Fleet) -> Option<u64> {
                 | AttemptEnd::WrongIdentity { .. }
         )
     };
-    o.answered_ms.max(o.last_attempt.as_ref().filter(|(_, end)| spoke(end)).map(|(at, _)| *at))
+    observation
+        .answered_ms
+        .max(observation.last_attempt.as_ref().filter(|(_, end)| responded(end)).map(|(at, _)| *at))
 }
 
 impl std::fmt::Debug for Fleet {
@@ -157,7 +159,7 @@ proptest! {
     #![proptest_config(fixed(6_000))]
 
     #[test]
-    fn a_failure_that_is_acted_on_has_its_grounds(fleet in fleet()) {
+    fn an_actionable_failure_has_sufficient_evidence(fleet in fleet()) {
         fleet.suspected();
         let problems = fleet.problems();
         prop_assert!(problems.iter().all(|p| p.text.contains(&p.address.to_string())), "{problems:?}");
@@ -165,27 +167,29 @@ proptest! {
         let count = |sign| evidence.replicas.iter().filter(|(_, s)| *s == sign).count();
         let (lost, unreachable) = (count(ReplicaSign::Lost), count(ReplicaSign::Unreachable));
         let silent = last_life(&fleet).map(|at| NOW_MS - at);
-        // Nobody hears the primary, and somebody is reached.
+        // No replica is connected to the primary, and at least one replica is reachable.
         prop_assert_eq!(count(ReplicaSign::Connected), 0);
-        prop_assert!(unreachable < evidence.replicas.len(), "a node that reaches nobody says so");
-        // Alive a moment ago is alive (P12), unless its end was seen.
+        prop_assert!(unreachable < evidence.replicas.len(), "a node that reaches no server must not report a primary failure");
+        // A primary that responded recently counts as alive (P12), unless there is hard evidence that it has
+        // exited.
         if !evidence.hard {
             prop_assert!(silent.is_none_or(|ms| ms >= fleet.policy.silence_ms), "silent for {silent:?}");
         }
         let gone = matches!(evidence.primary, PrimarySign::Gone { .. });
         prop_assert!(!evidence.hard || (gone && lost > 0 && lost + unreachable == evidence.replicas.len()));
-        // One that only claims to be connected stands against silence that no replica confirms.
+        // A replica that reports a connection without proof blocks the verdict, unless another replica has
+        // lost the primary.
         prop_assert!(lost > 0 || count(ReplicaSign::Unproven) == 0);
-        // An urgent round before the last sign of life proves nothing.
+        // An urgent probe round only counts if it finished after the primary was last seen alive.
         if evidence.urgent_round_done {
             prop_assert!(silent.is_none_or(|ms| fleet.urgent_round_done_ms.is_some_and(|at| NOW_MS - at < ms)));
         }
-        // Nothing is concluded from absence.
+        // No failure is reported while a member has no observation.
         prop_assert_eq!(fleet.observations.len(), fleet.cluster.members.len());
     }
 
     #[test]
-    fn an_answer_ends_everything(fleet in fleet(), at in 0..500_u64) {
+    fn a_recent_response_means_healthy(fleet in fleet(), at in 0..500_u64) {
         let mut fleet = fleet;
         let o = fleet.observation("primary");
         o.answered_ms = Some(ago(at));
@@ -194,9 +198,10 @@ proptest! {
         prop_assert_eq!(fleet.finding(), Finding::Healthy);
     }
 
-    /// The observer looks at the time again when a primary is to be suspected, and not before.
+    /// The observer relies on this: it sets no timer to repeat the analysis before the primary becomes
+    /// suspect.
     #[test]
-    fn time_alone_changes_no_word_before_a_primary_is_suspected(fleet in fleet(), later in 0..600_u64) {
+    fn time_alone_does_not_change_the_verdict_before_the_primary_is_suspected(fleet in fleet(), later in 0..600_u64) {
         let o = &fleet.observations[&ServerId("primary".into())];
         let from_ms = problem::suspected_from_ms(o, &fleet.policy);
         let view = fleet.view();
@@ -223,9 +228,9 @@ proptest! {
     }
 }
 
-/// The promises are worth something only where failures are reached.
+/// Checks that the generator produces failures. Otherwise the properties above would hold vacuously.
 #[test]
-fn the_observations_reach_failures_of_both_kinds() {
+fn the_generator_produces_hard_and_soft_failures() {
     use proptest::{strategy::ValueTree, test_runner::TestRunner};
 
     let mut runner = TestRunner::new(fixed(1));

@@ -1,6 +1,7 @@
-//! Scenario tables: facts in, problems out, as text. One file per code, `tests/scenarios/analysis/CODE.txt`, each with
-//! scenarios that name the code and scenarios that come close and do not. `UPDATE=1 cargo test --test analysis_cases`
-//! writes the outcomes anew; the difference is then reviewed.
+//! Scenario tables: text files that give observed facts and the expected problems. Each problem code has a
+//! file, `tests/scenarios/analysis/CODE.txt`, with scenarios that produce the code and near misses that do
+//! not. `UPDATE=1 cargo test --test analysis_cases` rewrites the expected results; review the diff
+//! afterwards.
 //!
 //! ```text
 //! ## a sentence that says what happened
@@ -12,12 +13,20 @@
 //! => says failure DeadPrimary
 //! => suspected
 //! ```
-//! Times are milliseconds ago. Words of a server: `answered never watched waiting pause` and how the last attempt
-//! ended: `refused shutting_down too_many silent greeted closed login_failed wrong failed`; of a primary: `connections
-//! read_only super_read_only offline committing awaiting_ack`; of any: `executed received`, by who wrote it (`r1:1-5` is `r1`'s, several
-//! joined by `+`), `marked` with a cluster's id, `galera`; of a replica: `running connecting stopped error heard noticed lost idle missing heartbeat
-//! heartbeat_age applier_stopped applier_error lag delay from elsewhere`; what was tried there: see `access`, semi-sync and settings: see `suits`; of a member: `writable
-//! downtime quarantined replaced unseen`, `order` with its cause.
+//! Times are in milliseconds before now. The keywords are:
+//!
+//! - Probe history: `answered never watched waiting pause`.
+//! - Result of the last probe: `refused shutting_down too_many silent greeted closed login_failed wrong
+//!   failed`.
+//! - Primary: `connections read_only super_read_only offline committing awaiting_ack`.
+//! - Replica: `running connecting stopped error heard noticed lost idle missing heartbeat heartbeat_age
+//!   applier_stopped`
+//!   `applier_error lag delay from elsewhere second_channel`.
+//! - GTID sets: `executed received`, by originating server (`r1:1-5`; join several with `+`).
+//! - Any member: `writable downtime quarantined replaced unseen galera`, `marked=CLUSTER` (an ownership
+//!   marker) and
+//!   `order=CAUSE` (a rejoin task).
+//! - The modules `access`, `desired` and `settings` define further keywords.
 
 use std::fs;
 
@@ -46,13 +55,13 @@ use crate::{
 };
 
 #[test]
-fn each_table_gives_what_it_says() {
+fn every_scenario_table_matches() {
     for code in Code::ALL {
         check(*code);
     }
 }
 
-/// Judges every scenario of a code's table and compares the outcome with what stands there.
+/// Runs every scenario in a code's table and compares the results with those in the file.
 fn check(code: Code) {
     let path = format!("{}/tests/scenarios/analysis/{code}.txt", env!("CARGO_MANIFEST_DIR"));
     let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{code} has no table at {path}: {e}"));
@@ -62,14 +71,14 @@ fn check(code: Code) {
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&path, &fresh).expect("the table can be written");
     } else {
-        assert_eq!(text, fresh, "{path} (UPDATE=1 writes it anew)");
+        assert_eq!(text, fresh, "{path} (UPDATE=1 rewrites it)");
     }
     let named = judged.iter().filter(|(_, codes)| codes.contains(&code)).count();
-    assert!(named > 0, "no scenario of {code} names it");
-    assert!(named < judged.len(), "no scenario of {code} comes close and does not name it");
+    assert!(named > 0, "no scenario in the table of {code} produces that code");
+    assert!(named < judged.len(), "the table of {code} has no near miss that does not produce that code");
 }
 
-/// The text before the first scenario, and the scenarios, each with its title line.
+/// Splits a table into its preamble and its scenarios, each including its title line.
 fn split(text: &str) -> (String, Vec<String>) {
     let mut head = String::new();
     let mut scenarios: Vec<String> = Vec::new();
@@ -84,7 +93,7 @@ fn split(text: &str) -> (String, Vec<String>) {
     (head, scenarios)
 }
 
-/// The scenario with its outcome as judged, and the codes named.
+/// Runs a scenario. Returns its text with the actual results, and the problem codes found.
 fn judge(scenario: &str) -> (String, Vec<Code>) {
     let input: Vec<&str> =
         scenario.lines().filter(|l| !l.starts_with("=>") && !l.starts_with("   ") && !l.is_empty()).collect();
@@ -94,10 +103,10 @@ fn judge(scenario: &str) -> (String, Vec<Code>) {
     for p in &problems {
         let word = |value: &dyn erased::Named| value.named();
         let hard = p.evidence.as_ref().is_some_and(|e| e.hard);
-        let marks = [(hard, ", hard"), (p.needs_witness, ", needs a witness")];
-        let marks: String = marks.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
+        let flags = [(hard, ", hard"), (p.needs_witness, ", needs a witness")];
+        let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
         out += &format!(
-            "=> {}, class {}, {}, {}{marks}\n   {}\n",
+            "=> {}, class {}, {}, {}{flags}\n   {}\n",
             p.code,
             word(&p.class),
             word(&p.severity),
@@ -113,7 +122,7 @@ fn judge(scenario: &str) -> (String, Vec<Code>) {
 }
 
 mod erased {
-    //! The stable names that values have in JSON.
+    //! Converts enum values to their stable JSON names.
 
     pub trait Named {
         fn named(&self) -> String;
@@ -183,7 +192,7 @@ fn of_cluster(fleet: &mut Fleet, word: &str, value: &str) {
         "policy.on_writable_replica" => fleet.policy.on_writable_replica = OnWritableReplica::Tell,
         "policy.semi_sync_ackers" => fleet.policy.semi_sync_ackers = Ackers::Exact,
         "policy.member_lost_after_ms" => fleet.policy.member_lost_after_ms = number(word, value),
-        _ => panic!("no word `{word}` of a cluster"),
+        _ => panic!("unknown cluster keyword `{word}`"),
     }
 }
 
@@ -267,7 +276,7 @@ fn attempt_end(word: &str) -> Option<AttemptEnd> {
     })
 }
 
-/// A set of transactions, `WRITER:INTERVAL` joined by `+`.
+/// Parses a GTID set written as `WRITER:INTERVAL` parts joined by `+`.
 fn set(text: &str) -> GtidSet {
     let parts = text.split('+').map(|part| {
         let (writer, interval) = part.split_once(':').expect("WRITER:INTERVAL");
@@ -286,8 +295,8 @@ fn of_facts(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
         "super_read_only" => fleet.facts(name).super_read_only = Some(true),
         "offline" => fleet.facts(name).offline_mode = Some(true),
         "connections" => {
-            let (used, most) = value.split_once('/').expect("connections=USED/MOST");
-            fleet.facts(name).connections = Some((number(word, used) as u32, number(word, most) as u32));
+            let (used, max) = value.split_once('/').expect("connections=USED/MAX");
+            fleet.facts(name).connections = Some((number(word, used) as u32, number(word, max) as u32));
         }
         "running" => fleet.channel(name).receiver = Receiver::Running,
         "connecting" => fleet.channel(name).receiver = Receiver::Connecting,
@@ -329,6 +338,6 @@ fn of_facts(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
             let (kind, state) = (AllianceKind::Galera, "Synced".into());
             fleet.facts(name).alliance = Some(Alliance { kind, name: value.into(), state, members: vec![] });
         }
-        _ => panic!("no word `{word}` of a server"),
+        _ => panic!("unknown server keyword `{word}`"),
     }
 }

@@ -1,6 +1,9 @@
-//! Semi-sync, and how servers suit each other, in the words of the scenario tables: `acks=THERE/WANTED waiting_commits fell_back` of a
-//! primary; `no_log by_position gtid_off format version` of any; `pairs` of a primary with its co-primary;
-//! `undecided_event=SECONDS` of a server that has been writable for so long.
+//! Scenario keywords for semi-sync status and for settings that make servers incompatible.
+//!
+//! - Primary: `acks=CONNECTED/REQUIRED waiting_commits fell_back`, and `pairs=CO_PRIMARY`.
+//! - Any server: `no_log by_position gtid_off format version`.
+//! - `undecided_event=SECONDS`: the server has been writable for that long and has a replicated event that is
+//!   still disabled.
 
 use quorate::model::{
     routine::{EventStatus, Routine, ScheduledEvent},
@@ -9,14 +12,14 @@ use quorate::model::{
 
 use crate::fleet::Fleet;
 
-/// Whether the word is one of these; then it is done.
+/// Applies the keyword if it belongs to this module, and returns whether it did.
 pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
     match word {
         "acks" => {
-            let (there, wanted) = value.split_once('/').expect("acks=THERE/WANTED");
+            let (connected, required) = value.split_once('/').expect("acks=CONNECTED/REQUIRED");
             let semi = &mut fleet.facts(name).semi_sync;
             (semi.source_enabled, semi.source_status) = (Some(true), Some(true));
-            (semi.source_clients, semi.source_wait_for) = (there.parse().ok(), wanted.parse().ok());
+            (semi.source_clients, semi.source_wait_for) = (connected.parse().ok(), required.parse().ok());
             semi.source_waiting = Some(0);
         }
         "waiting_commits" => fleet.facts(name).semi_sync.source_waiting = value.parse().ok(),

@@ -1,5 +1,5 @@
-//! Answers of servers, parsed: recorded on real ones, or written after the manual where a version cannot be had.
-//! Each file says which it is.
+//! Tests the parsing of probe responses. The responses were recorded on real servers or, for versions that
+//! are not available, written from the manual. Each file states which.
 
 use quorate::{
     model::{
@@ -17,8 +17,8 @@ fn read(file: &str) -> ServerFacts {
     let (name, rest) = file.split_once('-').expect("FLAVOUR-VERSION-WHAT");
     let version = rest.split('-').next().expect("a version");
     let recorded = matches!(version, "9.7.4" | "10.11.19");
-    let says = if recorded { "recorded on a real server" } else { "Written, not recorded" };
-    assert!(text.contains(says), "{file} does not say: {says}");
+    let origin = if recorded { "recorded on a real server" } else { "Written, not recorded" };
+    assert!(text.contains(origin), "{file} must state its origin: {origin}");
     let flavor = if name == "mysql" { Flavor::MySql } else { Flavor::MariaDb };
     let facts = parse_recorded(flavor, version, &text).unwrap_or_else(|error| panic!("{file}: {error}"));
     assert_eq!(facts.identity.flavor, flavor);
@@ -35,12 +35,12 @@ fn mysql_9_7_recorded() {
     let primary = read("mysql-9.7.4-primary");
     assert!(primary.writable() && primary.gtid_on && primary.channels.is_empty());
     assert_eq!((primary.semi_sync.source_status, primary.semi_sync.source_clients), (Some(true), Some(1)));
-    let replicas = primary.replicas.as_ref().expect("an inventory");
+    let replicas = primary.replicas.as_ref().expect("a list of replicas");
     assert_eq!(
         (replicas[0].server_id, replicas[0].address.clone()),
         (2, Some(Address::new("127.0.0.1", 4502)))
     );
-    assert_eq!(primary.dump_clients.as_ref().expect("an inventory")[0].host, "127.0.0.1");
+    assert_eq!(primary.dump_clients.as_ref().expect("a list of dump clients")[0].host, "127.0.0.1");
     assert_eq!(primary.durability, Some((0, 2)));
 
     let replica = read("mysql-9.7.4-replica");
@@ -65,7 +65,7 @@ fn mariadb_10_11_recorded() {
     assert!(primary.writable() && primary.channels.is_empty() && primary.identity.server_uid.is_some());
     assert_eq!((primary.semi_sync.source_status, primary.semi_sync.source_wait_for), (Some(true), Some(1)));
     assert_eq!(primary.executed, gtids(&primary, "0-1-2"));
-    assert_eq!(primary.replicas.as_ref().expect("an inventory")[0].server_id, 2);
+    assert_eq!(primary.replicas.as_ref().expect("a list of replicas")[0].server_id, 2);
 
     let replica = read("mariadb-10.11.19-replica");
     let channel = &replica.channels[0];
@@ -77,7 +77,7 @@ fn mariadb_10_11_recorded() {
 }
 
 #[test]
-fn mysql_8_0_20_speaks_of_masters_and_slaves() {
+fn mysql_8_0_20_with_master_and_slave_column_names() {
     let facts = read("mysql-8.0.20-replica");
     let channel = &facts.channels[0];
     assert_eq!(channel.source, Address::new("db1", 3306));
@@ -119,10 +119,10 @@ fn mysql_8_4_primary_with_a_cdc_client() {
     assert!(facts.writable());
     assert_eq!((facts.semi_sync.source_wait_for, facts.semi_sync.source_clients), (Some(2), Some(2)));
     assert_eq!(facts.semi_sync.source_timeout_ms, Some(4_294_967_295));
-    let replicas = facts.replicas.as_ref().expect("an inventory");
+    let replicas = facts.replicas.as_ref().expect("a list of replicas");
     assert_eq!(replicas[0].address, Some(Address::new("db3", 3306)));
     assert_eq!((replicas[1].address.clone(), replicas[1].server_id), (None, 4));
-    let dumps = facts.dump_clients.as_ref().expect("an inventory");
+    let dumps = facts.dump_clients.as_ref().expect("a list of dump clients");
     assert_eq!(
         dumps.iter().map(|dump| dump.host.as_str()).collect::<Vec<_>>(),
         ["10.0.0.3", "10.0.0.4", "kafka-1"]
@@ -144,7 +144,7 @@ fn mariadb_10_6_without_uid() {
 #[test]
 fn mariadb_11_8_with_two_connections() {
     let facts = read("mariadb-11.8.2-replica");
-    assert_eq!(facts.identity.server_uid, None, "`unknown` is no identity");
+    assert_eq!(facts.identity.server_uid, None, "`unknown` is not a valid server UID");
     let (default, east) = (&facts.channels[0], &facts.channels[1]);
     assert_eq!((default.name.as_str(), east.name.as_str()), ("", "east"));
     assert!(default.by_gtid && !east.by_gtid && east.filtered && !east.applier_running && default.tls);
@@ -152,7 +152,7 @@ fn mariadb_11_8_with_two_connections() {
 }
 
 #[test]
-fn an_answer_without_what_matters_is_an_error() {
+fn a_missing_or_invalid_required_value_is_an_error() {
     let path = format!("{}/tests/answers/mysql-8.4.3-primary.txt", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).expect("the file");
     for (from, to) in [("server_id: 2\n", ""), ("read_only: 0\n", "read_only: NULL\n"), (":1-77", ":77-1")] {
