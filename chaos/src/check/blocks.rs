@@ -1,4 +1,5 @@
-//! After a completed automatic recovery no other one starts until its block ends, by log time, or a person lifts it (P3).
+//! Checks that no automatic recovery starts during the cooldown block left by an earlier one (P3). A block
+//! lasts until it expires by log time or an operator lifts it.
 
 use super::{
     Verdict,
@@ -7,21 +8,21 @@ use super::{
 
 pub fn check(evidence: &Evidence) -> Verdict {
     let (Some(recoveries), Some(events)) = (&evidence.recoveries, &evidence.events) else {
-        return Verdict::unread("no node told the recoveries and events");
+        return Verdict::unread("no node returned the recoveries and events");
     };
     let is_automatic = |event: &Event| {
         let of_event = |r: &&serde_json::Value| r["id"].as_u64() == event.recovery;
         recoveries.iter().find(of_event).is_some_and(|r| r["kind"] == "failover")
     };
     let mut violations = Vec::new();
-    // One cluster a run, and one class that is repaired: one block at a time.
+    // A run has one cluster and repairs one class of failure, so there is at most one block at a time.
     let mut block: Option<(u64, u64)> = None;
     for event in events {
         match event.kind.as_str() {
             "recovery_started" if is_automatic(event) => {
                 if let Some((of, until)) = block.filter(|(_, until)| event.log_ms < *until) {
                     violations.push(format!(
-                        "recovery {} started {} ms before the end of the block by recovery {of}",
+                        "recovery {} started {} ms before the block from recovery {of} expired",
                         event.recovery.unwrap_or_default(),
                         until - event.log_ms
                     ));
@@ -38,7 +39,7 @@ pub fn check(evidence: &Evidence) -> Verdict {
     violations.into()
 }
 
-/// Automatic recoveries that succeeded and left no block behind.
+/// Returns a violation for each automatic recovery that succeeded without setting a block.
 fn unblocked(recoveries: &[serde_json::Value], events: &[Event]) -> Vec<String> {
     let done = recoveries.iter().filter(|r| r["kind"] == "failover" && r["state"] == "succeeded");
     let ids = done.filter_map(|r| r["id"].as_u64());
@@ -52,7 +53,7 @@ mod tests {
     use crate::check::evidence::samples::{A, event};
     use serde_json::json;
 
-    /// The failover, and another automatic one that starts at `at_ms`.
+    /// Returns the sample failover followed by a second automatic one that starts at `at_ms`.
     fn twice(at_ms: f64, between: Option<&str>) -> Evidence {
         let mut evidence = Evidence::failover();
         let events = evidence.events.as_mut().unwrap();
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn within_a_block_nothing_starts() {
+    fn a_recovery_during_a_block_is_a_violation() {
         let end = 1200.0 + 1_800_000.0;
         assert_eq!(check(&twice(end, None)), Verdict::default());
         assert_eq!(check(&twice(end - 1.0, None)).violations.len(), 1);
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn success_blocks() {
+    fn a_successful_failover_must_set_a_block() {
         let mut evidence = Evidence::failover();
         evidence.events.as_mut().unwrap().pop();
         assert!(check(&evidence).violations[0].contains("left no block"));

@@ -1,14 +1,14 @@
-//! No node outgrows its bound of memory or disk, however it is treated for the minutes of a run.
+//! Checks that no node exceeds its memory or disk limit during a run.
 //!
-//! Bounds of a run, not of the product: with the `dev` profile a node that watches one cluster for some minutes has some
-//! 45 MiB of resident memory and 0.5 to 1 MiB of data. Well above what noise adds, far below what a leak of a message or an
-//! entry for each probe comes to in a longer run.
+//! These are limits of the test, not of the product. With the `dev` profile, a node that watches one cluster
+//! for a few minutes uses about 45 MiB of resident memory and 0.5 to 1 MiB of data. The limits are well above
+//! normal variation, and far below what a longer run would reach if a message or log entry leaked per probe.
 
 use super::{Verdict, evidence::Evidence};
 
-/// Most resident memory of a node, KiB.
+/// Maximum resident memory of a node, in KiB.
 const RSS_KIB: u64 = 128 * 1024;
-/// Most that its data directory may hold, KiB.
+/// Maximum size of a node's data directory, in KiB.
 const DISK_KIB: u64 = 16 * 1024;
 
 pub fn check(evidence: &Evidence) -> Verdict {
@@ -17,14 +17,14 @@ pub fn check(evidence: &Evidence) -> Verdict {
     }
     let mut violations = Vec::new();
     for (node, usage) in &evidence.usage {
-        for (what, used, most) in
+        for (what, used, limit) in
             [("resident memory", usage.rss_kib, RSS_KIB), ("data", usage.disk_kib, DISK_KIB)]
         {
-            if used > most {
+            if used > limit {
                 violations.push(format!(
-                    "node {node} had {} MiB of {what}; its bound is {} MiB",
+                    "node {node} used {} MiB of {what}; the limit is {} MiB",
                     used / 1024,
-                    most / 1024
+                    limit / 1024
                 ));
             }
         }
@@ -38,7 +38,7 @@ mod tests {
     use crate::check::evidence::Usage;
 
     #[test]
-    fn above_its_bound_a_node_is_named() {
+    fn exceeding_a_limit_is_a_violation() {
         let with = |node, usage| {
             let mut evidence = Evidence::quiet();
             evidence.usage.insert(node, usage);
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_measured_is_no_pass() {
+    fn missing_measurements_do_not_pass() {
         let mut evidence = Evidence::quiet();
         evidence.usage.clear();
         assert!(check(&evidence).unread.is_some());

@@ -1,17 +1,19 @@
-//! Intervals in which two servers of the cluster took writes: by the clients' acknowledgements, and by the binlogs.
+//! Checks for split brain: intervals in which two servers accepted writes, according to the clients'
+//! acknowledgements and to the binlogs.
 //!
-//! Promised to be none where the old primary was dead or had been fenced before (a kill, a planned change). Where it lives
-//! out of reach, or comes back, they are measured; in semi-sync mode no client may hear an acknowledgement then, though
-//! the binlog of the old primary may hold what waits for one.
+//! There must be no such interval if the old primary was dead or fenced first (a kill, a switchover). If it
+//! is alive but unreachable, or comes back, the overlap is only measured. In semi-sync mode even then no
+//! client may receive an acknowledgement from it, although its binlog may contain transactions that are
+//! waiting for one.
 
 use super::{Verdict, evidence::Evidence};
 use std::collections::BTreeSet;
 
-/// Moments further apart than this are two runs of writes.
+/// Writes further apart than this belong to separate bursts.
 const APART_MS: f64 = 250.0;
 
-/// How long two servers took writes at the same time, milliseconds; at least 1 if they did at all. `moments`: server and
-/// time.
+/// Returns how many milliseconds two servers accepted writes at the same time; at least 1 if they did at all.
+/// Each item of `moments` is a server number and the time of a write.
 fn overlap_ms(moments: impl Iterator<Item = (usize, f64)>) -> f64 {
     let moments: Vec<(usize, f64)> = moments.collect();
     let servers: BTreeSet<usize> = moments.iter().map(|(server, _)| *server).collect();
@@ -28,7 +30,7 @@ fn overlap_ms(moments: impl Iterator<Item = (usize, f64)>) -> f64 {
     total
 }
 
-/// The times of one server that follow each other closely, as (server, first, last).
+/// Groups the writes of one server into bursts, each as (server, first, last).
 fn runs(moments: &[(usize, f64)], server: usize) -> Vec<(usize, f64, f64)> {
     let mut times: Vec<f64> = moments.iter().filter(|(s, _)| *s == server).map(|(_, at)| *at).collect();
     times.sort_by(f64::total_cmp);
@@ -42,12 +44,12 @@ fn runs(moments: &[(usize, f64)], server: usize) -> Vec<(usize, f64, f64)> {
     runs
 }
 
-/// By what the clients heard.
+/// Returns the overlap according to the acknowledgements that clients received.
 pub fn by_acks(evidence: &Evidence) -> f64 {
     overlap_ms(evidence.acks.iter().map(|ack| (ack.server, ack.at_ms)))
 }
 
-/// By what the servers wrote down.
+/// Returns the overlap according to the servers' binlogs.
 pub fn by_binlogs(evidence: &Evidence) -> f64 {
     overlap_ms(evidence.commits.iter().map(|commit| (commit.server, commit.at_ms)))
 }
@@ -60,8 +62,9 @@ pub fn check(evidence: &Evidence) -> Verdict {
     }
     let binlogs = by_binlogs(evidence);
     if binlogs > 0.0 && !evidence.may_overlap {
-        violations
-            .push(format!("by their binlogs two servers took writes at the same time for {binlogs:.0} ms"));
+        violations.push(format!(
+            "the binlogs show that two servers accepted writes at the same time for {binlogs:.0} ms"
+        ));
     }
     let written: BTreeSet<(usize, i64)> = evidence.commits.iter().map(|c| (c.server, c.id)).collect();
     if written.is_empty() && !evidence.acks.is_empty() {
@@ -81,7 +84,7 @@ mod tests {
     use super::*;
     use crate::check::evidence::{Commit, samples::write};
 
-    /// Each acknowledged write, in the binlog 1 ms before its client heard of it.
+    /// Adds a binlog commit 1 ms before each acknowledgement.
     fn written(evidence: Evidence) -> Evidence {
         let commits = evidence.acks.iter();
         let commits = commits.map(|a| Commit { server: a.server, id: a.id, at_ms: a.at_ms - 1.0 }).collect();
@@ -96,23 +99,23 @@ mod tests {
     }
 
     #[test]
-    fn one_after_the_other_is_no_overlap() {
+    fn consecutive_primaries_do_not_overlap() {
         assert_eq!(by_acks(&handover(0.0)), 0.0);
         assert_eq!(check(&handover(0.0)), Verdict::default());
     }
 
     #[test]
-    fn two_at_once_are_told_by_clients_and_by_binlogs() {
+    fn overlap_is_detected_from_acks_and_from_binlogs() {
         let both = handover(-60.0);
         assert_eq!(by_acks(&both), 50.0);
         assert_eq!(check(&both).violations.len(), 2);
-        // Of a primary that came back it is measured.
+        // If the old primary came back, the overlap is only measured.
         assert_eq!(check(&Evidence { may_overlap: true, ..both.clone() }), Verdict::default());
         assert_eq!(check(&Evidence { may_overlap: true, semi_sync: true, ..both }).violations.len(), 1);
     }
 
     #[test]
-    fn a_commit_that_nobody_heard_of_counts_too() {
+    fn an_unacknowledged_commit_counts_as_overlap() {
         let mut evidence = handover(0.0);
         evidence.commits.push(Commit { server: 1, id: 99, at_ms: 150.0 });
         assert_eq!(by_acks(&evidence), 0.0);
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_ends_a_run() {
+    fn a_gap_ends_a_burst_of_writes() {
         // The old primary returns at 1000 and acknowledges until 1020, while the new one goes on.
         let old = [(1, 0.0), (1, 1000.0), (1, 1020.0)];
         let new = (0..400).map(|i| (2, 10.0 + f64::from(i) * 5.0));
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_without_its_transaction_is_told() {
+    fn an_ack_missing_from_the_binlog_is_a_violation() {
         let mut evidence = handover(0.0);
         evidence.commits.remove(3);
         assert!(check(&evidence).violations[0].contains("1 acknowledged writes are not in the binlog"));

@@ -1,4 +1,5 @@
-//! What a run left behind, as plain values. Times are wall milliseconds of this machine, on which everything runs.
+//! The evidence collected from a run, as plain values. Times are wall-clock milliseconds of this machine, on
+//! which all processes run.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -11,7 +12,7 @@ pub struct Write {
     pub id: i64,
     /// Number of the server that acknowledged it.
     pub server: usize,
-    /// When it was sent.
+    /// When the client sent the write.
     pub sent_ms: f64,
     /// When the acknowledgement came.
     pub at_ms: f64,
@@ -20,7 +21,7 @@ pub struct Write {
 /// A client's transaction in the binlog of the server that first ran it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Commit {
-    /// That server's number.
+    /// Number of the server that committed it.
     pub server: usize,
     /// Row id.
     pub id: i64,
@@ -34,19 +35,19 @@ pub struct Commit {
 pub struct Statement {
     /// Number of the server that logged it.
     pub server: usize,
-    /// Its connection there.
+    /// Connection id on that server.
     pub thread: u64,
-    /// The node whose executor session it came over; `None` for a session that took no mark.
+    /// The node whose executor session sent it; `None` if the session held no session lock.
     pub node: Option<u64>,
-    /// Not before this.
+    /// Earliest time at which it can have run.
     pub from_ms: f64,
-    /// Not after this.
+    /// Latest time at which it can have run.
     pub to_ms: f64,
-    /// Its text up to a password, shortened.
+    /// The SQL text, cut off before any password.
     pub sql: String,
 }
 
-/// What one event of the group's audit says.
+/// One event of the group's audit log.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Event {
     /// Log index.
@@ -57,26 +58,25 @@ pub struct Event {
     pub log_ms: u64,
     /// E.g. `recovery_started`.
     pub kind: String,
-    /// Address.
+    /// Address of the server that the event is about.
     pub server: Option<String>,
     /// Recovery it belongs to.
     pub recovery: Option<u64>,
-    /// In words.
+    /// Human-readable description.
     pub text: String,
 }
 
-/// What a node says of its state.
+/// The replicated state that a node reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NodeState {
-    /// Which node.
     pub id: u64,
     /// Log index of the state.
     pub index: u64,
-    /// Its hash.
+    /// Hash of the state.
     pub hash: String,
 }
 
-/// The most that a node was seen to use.
+/// The peak resource usage of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Usage {
     /// Resident memory, KiB.
@@ -85,52 +85,52 @@ pub struct Usage {
     pub disk_kib: u64,
 }
 
-/// The end of a node's sleep: what it was allowed before is void, unless it still owns it.
+/// The moment at which a frozen node was resumed. Its earlier permissions are void unless it still owns the
+/// recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Thawed {
-    /// Which.
     pub node: u64,
-    /// When.
     pub at_ms: f64,
 }
 
-/// Everything a run left.
+/// All evidence collected from a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Evidence {
     /// Addresses of the servers; the first is number 1.
     pub servers: Vec<String>,
     /// Number of the server that is primary at the end.
     pub primary: usize,
-    /// Semi-sync acknowledgements, when on.
+    /// Whether semi-sync is enabled.
     pub semi_sync: bool,
-    /// No write may be lost whatever the durability mode: a planned change, or nobody was replaced.
+    /// Whether no write may be lost in any durability mode, because the change was planned or the primary was
+    /// not replaced.
     pub lossless: bool,
-    /// The old primary may live and take writes while another does: it was cut off or came back. Measured then, not judged,
-    /// but for semi-sync.
+    /// Whether the old primary may accept writes alongside the new one, because it was partitioned or came
+    /// back. The overlap is then only measured, unless semi-sync is enabled.
     pub may_overlap: bool,
-    /// Servers that shared the old primary's fate: cut off with it, so that nobody could ask what they hold.
+    /// Servers that were partitioned together with the old primary, so that no node could query them.
     pub cut_off: Vec<usize>,
-    /// What the clients were promised.
+    /// The writes that were acknowledged to clients.
     pub acks: Vec<Write>,
-    /// Row ids on each server that could be asked at the end.
+    /// Row ids on each server that could be queried at the end.
     pub held: BTreeMap<usize, BTreeSet<i64>>,
     /// Servers that run, but whose rows could not be read.
     pub unreadable: Vec<usize>,
-    /// What the servers' binlogs say.
+    /// The client transactions in the servers' binlogs.
     pub commits: Vec<Commit>,
-    /// The changing statements of Quorate's account; `None` when there are no general logs.
+    /// The statements of Quorate's account that changed a server; `None` if general logs were off.
     pub statements: Option<Vec<Statement>>,
-    /// Every recovery, as `recoveries --json` gives it; `None` when nobody answered.
+    /// The output of `recoveries --json`; `None` if no node responded.
     pub recoveries: Option<Vec<Value>>,
-    /// Every event; `None` when nobody answered.
+    /// All events; `None` if no node responded.
     pub events: Option<Vec<Event>>,
-    /// What the nodes that run say of their state; `None` when they could not be brought to the same index.
+    /// The state that each running node reports; `None` if no node responded.
     pub states: Option<Vec<NodeState>>,
     /// Peaks by node.
     pub usage: BTreeMap<u64, Usage>,
-    /// Nodes that were frozen and thawed.
+    /// Nodes that were frozen and resumed.
     pub thawed: Vec<Thawed>,
-    /// Nodes of the group, each a voter.
+    /// Number of voting nodes.
     pub voters: usize,
     /// Policy `verdict_fresh_for_ms`.
     pub fresh_for_ms: u64,
@@ -139,14 +139,14 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// The number of the server at that address.
+    /// Returns the number of the server at `address`.
     pub fn number(&self, address: &str) -> Option<usize> {
         self.servers.iter().position(|a| a == address).map(|index| index + 1)
     }
 }
 
 impl Event {
-    /// From an object that `events --json` prints.
+    /// Parses an object that `events --json` prints.
     pub fn read(value: &Value) -> Option<Event> {
         Some(Event {
             index: value["index"].as_u64()?,
@@ -162,7 +162,7 @@ impl Event {
 
 #[cfg(test)]
 pub mod samples {
-    //! Evidence of small stories, for the checkers' tests.
+    //! Sample evidence for the tests of the checks.
 
     use super::*;
     use serde_json::json;
@@ -173,7 +173,7 @@ pub mod samples {
     pub const C: &str = "10.0.0.3:3306";
 
     impl Evidence {
-        /// Three servers and three nodes of which nothing is told.
+        /// Returns a run with three servers and three nodes in which nothing happened.
         pub fn quiet() -> Evidence {
             let state = |id| NodeState { id, index: 9, hash: "ab".into() };
             Evidence {
@@ -199,7 +199,8 @@ pub mod samples {
             }
         }
 
-        /// One automatic failover from A to B by node 1, recovery 10, from 1000 ms to 1200 ms.
+        /// Returns a run with one automatic failover from A to B: recovery 10, by node 1, from 1000 ms to
+        /// 1200 ms.
         pub fn failover() -> Evidence {
             let witness = |node: u64| {
                 json!({"node": node, "voter": true, "finding": "DeadPrimary", "class": "primary", "age_ms": 20,
@@ -226,7 +227,7 @@ pub mod samples {
         }
     }
 
-    /// An event; its log time equals its wall time.
+    /// Returns an event whose log time equals its wall time.
     pub fn event(index: u64, time_ms: f64, kind: &str, server: Option<&str>, recovery: Option<u64>) -> Event {
         Event {
             index,
@@ -239,12 +240,12 @@ pub mod samples {
         }
     }
 
-    /// A write that was on its way for 2 ms.
+    /// Returns a write that is acknowledged after 2 ms.
     pub fn write(id: i64, server: usize, sent_ms: f64) -> Write {
         Write { id, server, sent_ms, at_ms: sent_ms + 2.0 }
     }
 
-    /// A statement of `node` on `server`, logged at that moment.
+    /// Returns a statement that `node` sent to `server`, logged at `at_ms`.
     pub fn statement(server: usize, node: u64, at_ms: f64, sql: &str) -> Statement {
         Statement { server, thread: 7, node: Some(node), from_ms: at_ms, to_ms: at_ms, sql: sql.into() }
     }

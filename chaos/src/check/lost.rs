@@ -1,8 +1,8 @@
-//! Each acknowledged write is looked for everywhere after healing.
+//! Checks for lost writes by looking for every acknowledged write on every server after the run.
 //!
-//! What may be lost depends on the durability mode. Semi-sync, a planned change, and a run in which nobody was replaced:
-//! nothing. Asynchronous: the end of what the old primary acknowledged, as far as no survivor had received it; never a
-//! hole in it, and never anything that another server of the cluster still holds.
+//! Nothing may be lost with semi-sync, in a planned change, or if the primary was not replaced. With
+//! asynchronous replication, the last writes of the old primary may be lost if no surviving replica received
+//! them. Even then there may be no gap, and no lost write may exist on another server of the cluster.
 
 use super::{
     Verdict,
@@ -10,7 +10,7 @@ use super::{
 };
 use std::collections::BTreeSet;
 
-/// The acknowledged writes that the primary at the end lacks; none where it could not be asked.
+/// Returns the acknowledged writes that the final primary lacks; empty if it could not be queried.
 pub fn lost(evidence: &Evidence) -> Vec<&Write> {
     match evidence.held.get(&evidence.primary) {
         Some(held) => evidence.acks.iter().filter(|ack| !held.contains(&ack.id)).collect(),
@@ -18,7 +18,8 @@ pub fn lost(evidence: &Evidence) -> Vec<&Write> {
     }
 }
 
-/// Of these: acknowledged by another server after the present primary had acknowledged its first.
+/// Counts the lost writes that another server acknowledged after the final primary had acknowledged its
+/// first.
 pub fn strays(evidence: &Evidence) -> usize {
     let of_primary = evidence.acks.iter().filter(|ack| ack.server == evidence.primary);
     let taken_over = of_primary.map(|ack| ack.at_ms).min_by(f64::total_cmp);
@@ -30,7 +31,7 @@ pub fn strays(evidence: &Evidence) -> usize {
 
 pub fn check(evidence: &Evidence) -> Verdict {
     if !evidence.held.contains_key(&evidence.primary) {
-        return Verdict::unread("the server that is primary at the end does not answer");
+        return Verdict::unread("the final primary does not respond");
     }
     let lost = lost(evidence);
     let primary = evidence.primary;
@@ -43,7 +44,8 @@ pub fn check(evidence: &Evidence) -> Verdict {
         ));
     }
     for (server, there) in &evidence.held {
-        // The first primary may hold what never left it, or not farther than those who were cut off with it.
+        // The first primary, and the servers partitioned with it, may have writes that reached no other
+        // server.
         if *server == primary || *server == 1 || evidence.cut_off.contains(server) {
             continue;
         }
@@ -59,7 +61,8 @@ pub fn check(evidence: &Evidence) -> Verdict {
     let holes = holes(evidence, &lost);
     if !holes.is_empty() {
         violations.push(format!(
-            "{} acknowledged writes are missing on server {primary} though later ones of the same server are there, ids {}",
+            "{} acknowledged writes are missing on server {primary} although later ones from the \
+             same server are present, ids {}",
             holes.len(),
             named(&holes)
         ));
@@ -71,8 +74,8 @@ pub fn check(evidence: &Evidence) -> Verdict {
     Verdict { unread, ..violations.into() }
 }
 
-/// Lost ones of a server that has a held one sent after they were acknowledged: several clients' ids say nothing of the
-/// order in which the server took them.
+/// Returns the lost writes that were acknowledged before a surviving write was sent to the same server. Times
+/// are compared because the ids of several clients do not give the commit order.
 fn holes<'a>(evidence: &'a Evidence, lost: &[&'a Write]) -> Vec<&'a Write> {
     let missing: BTreeSet<i64> = lost.iter().map(|ack| ack.id).collect();
     let last_sent = |server: usize| {
@@ -98,7 +101,8 @@ mod tests {
     use crate::check::evidence::samples::write;
     use std::collections::BTreeMap;
 
-    /// Server 1 acknowledged 1 to 4 and died; server 2 took over with 1 to `received`.
+    /// Returns a run in which server 1 acknowledged ids 1 to 4 and died, and server 2 took over with ids 1 to
+    /// `received`.
     fn story(received: i64) -> Evidence {
         let acks = (1..=4).map(|id| write(id, 1, id as f64 * 10.0)).chain([write(5, 2, 100.0)]).collect();
         let held: BTreeSet<i64> = (1..=received).chain([5]).collect();
@@ -116,30 +120,30 @@ mod tests {
     }
 
     #[test]
-    fn what_a_survivor_holds_may_not_be_missing() {
+    fn losing_a_write_that_a_survivor_has_is_a_violation() {
         let mut evidence = story(3);
         evidence.held.insert(3, BTreeSet::from([1, 2, 3, 4]));
         assert!(check(&evidence).violations[0].contains("server 3 had received 1"));
-        // Unless nobody could ask it.
+        // It is allowed if that server was unreachable.
         assert_eq!(check(&Evidence { cut_off: vec![3], ..evidence }), Verdict::default());
-        // The dead primary's own copy is no survivor's.
+        // The dead primary does not count as a survivor.
         let mut evidence = story(3);
         evidence.held.insert(1, BTreeSet::from([1, 2, 3, 4]));
         assert_eq!(check(&evidence), Verdict::default());
     }
 
     #[test]
-    fn a_hole_is_no_tail() {
+    fn a_gap_in_the_writes_is_a_violation() {
         let mut evidence = story(4);
         evidence.held.get_mut(&2).unwrap().remove(&2);
         assert!(check(&evidence).violations[0].contains("though later ones"));
-        // Of two that were under way at once either may have come first.
+        // Two concurrent writes may have committed in either order.
         evidence.acks[1].at_ms = 41.0;
         assert_eq!(check(&evidence), Verdict::default());
     }
 
     #[test]
-    fn a_stray_came_after_the_take_over() {
+    fn a_write_on_the_old_primary_after_failover_is_a_stray() {
         let mut evidence = story(4);
         evidence.acks.push(write(6, 1, 200.0));
         assert_eq!((lost(&evidence).len(), strays(&evidence)), (1, 1));
@@ -147,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_to_ask_is_no_pass() {
+    fn unreadable_servers_do_not_pass() {
         let silent = Evidence { held: BTreeMap::new(), ..story(4) };
         assert!(check(&silent).unread.is_some());
         assert!(check(&Evidence { unreadable: vec![3], ..story(3) }).unread.is_some());

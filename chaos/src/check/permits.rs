@@ -1,20 +1,23 @@
-//! Every statement that changes a server lies between the log entry that allows it and that entry's end, and comes from
-//! who may send it (P1). From the servers' general logs, and the group's own record of what it allowed.
+//! Checks that every statement that changed a server was authorized by a log entry at that time and came from
+//! an authorized node (P1). It compares the servers' general logs with the group's audit log.
 //!
-//! What allows statements:
-//! - a running recovery: its owner, any; every voter, the fence of the old primary. A successor clears its predecessor's
-//!   sessions from a server before its own first statement there, and only then are the predecessor's over: until then
-//!   a step that began under a permit may still be under way.
-//! - a standing order against a server, from the publication (or the failure) that issued it until that server is rejoined
-//!   or becomes a candidate: any node.
-//! - the call of a witness: any one node.
-//! - the adoption of the cluster: the reconciler's own statements, by role (`grants/reconciler.rs`).
-//! - a step that the record says ended *unknown* may land later: through a link that was cut, or on a server that was
-//!   frozen. Told as a note.
+//! Statements are authorized by:
+//! - A running recovery. Its owner may send anything, and every voter may fence the old primary. After a
+//!   takeover,
+//!   the previous owner's permission on a server ends with the new owner's first statement there, which kills the
+//!   old sessions. Until then a step that began under a permit may still be running.
+//! - A rejoin task for a server. Any node may act, from the publication or failure that created the task
+//!   until the
+//!   server has rejoined or becomes a candidate.
+//! - The restart of a canary replica, by a single node.
+//! - The adoption of the cluster, for the reconciler's own statements (`grants/reconciler.rs`).
+//! - A step whose recorded outcome is *unknown*. Its statement may arrive late, after a partition or on a
+//!   server
+//!   that was frozen. This is reported as a note.
 //!
-//! What a node was allowed before it was frozen is void when it is thawed, unless it owns it still.
+//! A node that was frozen loses its permissions when it is resumed, unless it still owns the recovery.
 //!
-//! The times of events are those at which the leader stamped the commands, a moment before they were committed.
+//! An event's time is when the leader stamped the command, shortly before it was committed.
 
 mod grants;
 
@@ -27,7 +30,7 @@ use grants::{
     reconciler::{is_persisting, is_probe_write},
 };
 
-/// The wall time of an event has whole milliseconds.
+/// Tolerance for event times, which are whole milliseconds.
 const ROUNDED_MS: f64 = 1.0;
 
 /// Returns whether `sql` is sent to every managed cluster, even when nothing is wrong.
@@ -41,7 +44,7 @@ pub fn check(evidence: &Evidence) -> Verdict {
         return Verdict { notes: vec![note.into()], ..Verdict::default() };
     };
     let (Some(recoveries), Some(events)) = (&evidence.recoveries, &evidence.events) else {
-        return Verdict::unread("no node told the recoveries and events");
+        return Verdict::unread("no node returned the recoveries and events");
     };
     let grants = grants(evidence, recoveries, events, statements);
     let mut verdict = Verdict::default();
@@ -53,13 +56,13 @@ pub fn check(evidence: &Evidence) -> Verdict {
     verdict
 }
 
-/// A statement that only the doubt about its step allows.
+/// Returns a note if the statement is allowed only because the outcome of its step is unknown.
 fn tell_late(statement: &Statement, grants: &[Grant]) -> Option<String> {
     let mut allowing = grants.iter().filter(|grant| grant.allows(statement));
     let doubt = allowing.next().filter(|grant| grant.late)?;
     allowing.all(|grant| grant.late).then(|| {
         let Statement { server, sql, .. } = statement;
-        format!("landed late on server {server}, from {} ({}): {sql}", doubt.name, at(statement))
+        format!("a statement arrived late on server {server}, from {} ({}): {sql}", doubt.name, at(statement))
     })
 }
 
@@ -70,23 +73,29 @@ fn accuse(statement: &Statement, grants: &[Grant]) -> Option<String> {
         return None;
     }
     let Some(node) = node else {
-        return Some(format!("server {server} was sent over a session without a mark: {sql}"));
+        return Some(format!(
+            "server {server} received a statement from a session without a session lock: {sql}"
+        ));
     };
     let near = grants.iter().filter(|grant| grant.covers(statement)).map(|grant| grant.name.clone());
     let near: Vec<String> = near.collect();
     Some(match near.is_empty() {
         true => {
-            format!("node {node} sent to server {server} while nothing allowed it ({}): {sql}", at(statement))
+            format!(
+                "node {node} sent an unauthorized statement to server {server} ({}): {sql}",
+                at(statement)
+            )
         }
         false => format!(
-            "node {node} sent to server {server} what was another's to send ({}, {}): {sql}",
+            "node {node} sent server {server} a statement that the active grants do not allow it to \
+             send ({}, {}): {sql}",
             at(statement),
             near.join(", ")
         ),
     })
 }
 
-/// The time of a statement, for people: of the day, as the nodes' logs have it.
+/// Formats the time of a statement as a time of day, like the nodes' logs.
 fn at(statement: &Statement) -> String {
     let day_ms = statement.from_ms.rem_euclid(86_400_000.0);
     let seconds = day_ms / 1000.0;
@@ -94,8 +103,9 @@ fn at(statement: &Statement) -> String {
     format!("{hours:02}:{minutes:02}:{:06.3} UTC", seconds % 60.0)
 }
 
-/// Where the owner is not told by name (before a take-over), it must at least be one node. What another grant allows its
-/// sender is that grant's: the times of statements are coarse, so a successor's first ones touch its predecessor's time.
+/// Checks that a grant whose owner is not recorded (before a takeover) was used by only one node. Statements
+/// that another grant allows are left out: their times are coarse, so the new owner's first ones may overlap
+/// the previous owner's period.
 fn strangers(grants: &[Grant], statements: &[Statement]) -> Vec<String> {
     let unnamed = grants.iter().filter_map(|grant| Some((grant, grant.sole?)));
     let senders = unnamed.filter_map(|(grant, sole)| {
@@ -118,7 +128,7 @@ mod tests {
     };
     use serde_json::json;
 
-    /// The failover, with these statements.
+    /// Returns the sample failover with these statements.
     fn sent(statements: Vec<Statement>) -> Evidence {
         Evidence { statements: Some(statements), ..Evidence::failover() }
     }
@@ -144,13 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn a_session_without_a_mark_may_nothing() {
+    fn a_session_without_a_lock_may_send_nothing() {
         let unmarked = Statement { node: None, ..statement(2, 1, 1100.0, "STOP REPLICA") };
-        assert!(check(&sent(vec![unmarked])).violations[0].contains("without a mark"));
+        assert!(check(&sent(vec![unmarked])).violations[0].contains("without a session lock"));
     }
 
     #[test]
-    fn a_standing_order_lasts_until_the_rejoin() {
+    fn a_rejoin_task_authorizes_until_the_rejoin() {
         let fence = "SET GLOBAL super_read_only=ON";
         let late = |at| {
             let mut evidence = sent(vec![statement(1, 3, at, fence)]);
@@ -159,15 +169,15 @@ mod tests {
         };
         assert_eq!((late(1300.0), late(4999.0)), (0, 0));
         assert_eq!(late(5002.0), 1);
-        // Against another server there is none.
+        // There is no rejoin task for another server.
         assert_eq!(count(&sent(vec![statement(3, 3, 1300.0, fence)])), 1);
     }
 
-    /// Taken over by node 2 at 1080.
+    /// Returns the sample failover, taken over by node 2 at 1080 ms.
     fn taken_over(statements: Vec<Statement>) -> Evidence {
         let mut evidence = sent(statements);
         let taken = crate::check::evidence::Event {
-            text: "node 2 takes recovery 10 over in phase Decided".into(),
+            text: "node 2 took over recovery 10 in phase Decided".into(),
             ..event(12, 1080.0, "taken_over", None, Some(10))
         };
         evidence.events.as_mut().unwrap().insert(2, taken);
@@ -176,37 +186,39 @@ mod tests {
     }
 
     #[test]
-    fn a_predecessor_is_over_once_its_sessions_were_cleared() {
+    fn the_previous_owner_may_send_until_its_sessions_are_killed() {
         let stop = "STOP REPLICA";
         let successor = statement(2, 2, 1090.0, "KILL CONNECTION 7");
         let old = |at| count(&taken_over(vec![successor.clone(), statement(2, 1, at, stop)]));
         assert_eq!((old(1070.0), old(1085.0)), (0, 0));
         assert_eq!(old(1095.0), 1);
-        // Its next statement at the moment of its first one's end is its own, though the log's times are coarse.
+        // The new owner's next statement is attributed to it, although its coarse time overlaps the first
+        // one.
         let next = Statement { to_ms: 1100.0, ..statement(2, 2, 1090.0, "SET GLOBAL read_only=OFF") };
         assert_eq!(count(&taken_over(vec![statement(2, 1, 1070.0, stop), successor.clone(), next])), 0);
-        // The successor not before it took over.
+        // The new owner may send nothing before the takeover.
         assert_eq!(count(&taken_over(vec![statement(2, 2, 1070.0, stop), statement(2, 1, 1060.0, stop)])), 1);
     }
 
     #[test]
-    fn a_thawed_node_is_silent_unless_it_owns_the_recovery() {
+    fn a_resumed_node_may_send_only_if_it_owns_the_recovery() {
         let sent_at = |evidence: &mut Evidence, thawed_ms| {
             evidence.thawed = vec![Thawed { node: 1, at_ms: thawed_ms }];
             count(evidence)
         };
-        // The successor has sent nothing to that server: until then its predecessor's steps may be under way there.
+        // The new owner has sent nothing to that server yet, so the previous owner's steps may still run
+        // there.
         let mut evidence = taken_over(vec![statement(2, 1, 1150.0, "STOP REPLICA")]);
         assert_eq!(count(&evidence), 0);
         assert_eq!(sent_at(&mut evidence, 1140.0), 1);
-        // Thawed before anybody took over, it was the owner.
+        // A node that is resumed before the takeover is still the owner.
         assert_eq!(sent_at(&mut evidence, 1050.0), 0);
         let mut owner = sent(vec![statement(2, 1, 1150.0, "STOP REPLICA")]);
         assert_eq!(sent_at(&mut owner, 1140.0), 0);
     }
 
     #[test]
-    fn a_step_that_ended_unknown_may_land_later_and_is_told() {
+    fn a_step_with_an_unknown_outcome_may_arrive_late() {
         let step =
             |outcome: &str| json!([{"step": "stop_receiver", "server": C, "node": 1, "outcome": outcome}]);
         let with = |outcome: &str, sql: &str, server| {
@@ -219,14 +231,14 @@ mod tests {
         assert_eq!(with("done", "STOP REPLICA IO_THREAD", 3).violations.len(), 1);
         assert_eq!(with("unknown: no answer", "SET GLOBAL read_only=OFF", 3).violations.len(), 1);
         assert_eq!(with("unknown: no answer", "STOP REPLICA IO_THREAD", 2).violations.len(), 1);
-        // In its time it is nothing to be told.
+        // A statement that arrives during the recovery needs no note.
         let mut evidence = sent(vec![statement(3, 1, 1100.0, "STOP REPLICA")]);
         evidence.recoveries.as_mut().unwrap()[0]["steps"] = step("unknown: no answer");
         assert_eq!(check(&evidence), Verdict::default());
     }
 
     #[test]
-    fn a_witness_is_one_nodes() {
+    fn only_one_node_may_restart_a_canary() {
         let call = |nodes: &[u64]| {
             let restart = |node: &u64| statement(3, *node, 2010.0, "STOP REPLICA; START REPLICA");
             let mut evidence =
@@ -275,14 +287,14 @@ mod tests {
     }
 
     #[test]
-    fn without_general_logs_nothing_is_judged() {
+    fn the_check_is_skipped_without_general_logs() {
         let unread = Evidence { statements: None, ..Evidence::failover() };
         assert!(check(&unread).notes[0].contains("switched off"));
         assert!(check(&Evidence { events: None, ..Evidence::failover() }).unread.is_some());
     }
 
     #[test]
-    fn a_failed_candidate_is_fenced_by_an_order() {
+    fn a_failed_candidate_may_be_fenced_by_any_node() {
         let mut evidence = sent(vec![statement(2, 3, 3000.0, "SET GLOBAL super_read_only=ON")]);
         assert_eq!(count(&evidence), 1);
         evidence.recoveries.as_mut().unwrap()[0]["state"] = json!("failed");

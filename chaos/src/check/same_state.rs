@@ -1,11 +1,11 @@
-//! In the end all nodes that run come to one log index, and hold the same state there.
+//! Checks that all running nodes reach the same log index and have the same state there.
 
 use super::{Verdict, evidence::Evidence};
 use std::collections::BTreeMap;
 
 pub fn check(evidence: &Evidence) -> Verdict {
     let Some(states) = &evidence.states else {
-        return Verdict::unread("no node told what the nodes hold");
+        return Verdict::unread("no node reported the state of the nodes");
     };
     let mut by_index: BTreeMap<u64, Vec<_>> = BTreeMap::new();
     for state in states {
@@ -14,7 +14,7 @@ pub fn check(evidence: &Evidence) -> Verdict {
     let mut violations = Vec::new();
     if by_index.len() > 1 {
         let indexes: Vec<u64> = by_index.keys().copied().collect();
-        violations.push(format!("the nodes did not come to one log index: {indexes:?}"));
+        violations.push(format!("the nodes did not reach the same log index: {indexes:?}"));
     }
     for (index, of_index) in by_index {
         let first = of_index[0];
@@ -33,12 +33,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_that_differs_is_named() {
+    fn a_diverged_or_lagging_node_is_a_violation() {
         let mut evidence = Evidence::quiet();
         let states = evidence.states.as_mut().unwrap();
         states[2].hash = "cd".into();
         assert!(check(&evidence).violations[0].contains("node 3 holds cd"));
-        // At another index it may, but must not stay there.
+        // A node at another index may have another hash, but must not remain at that index.
         evidence.states.as_mut().unwrap()[2].index = 8;
         assert!(check(&evidence).violations[0].contains("[8, 9]"));
     }

@@ -1,4 +1,4 @@
-//! What the group's record allows: who may send what to which server, and when.
+//! Derives from the audit log which node may send which statements to which server, and when.
 
 mod operations;
 pub mod reconciler;
@@ -8,29 +8,29 @@ use crate::gather::general_log::OWN;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A permission, from the record.
+/// A permission derived from the audit log.
 #[derive(Clone, Debug)]
 pub struct Grant {
-    /// For messages.
+    /// Description used in messages.
     pub name: String,
     /// Only this server; any when `None`.
     server: Option<usize>,
-    /// Who; any node when `None`.
+    /// Only this node; any when `None`.
     node: Option<u64>,
     /// Only such statements; all when `None`.
     only: Option<fn(&str) -> bool>,
-    /// From a step that may have landed after its end.
+    /// Whether the grant is for a step whose statement may arrive after the step ended.
     pub late: bool,
     from_ms: f64,
     to_ms: f64,
-    /// By server: over from this moment on, whatever `to_ms` is.
+    /// Per server, the time at which the grant ends early, regardless of `to_ms`.
     over: BTreeMap<usize, f64>,
-    /// Which statements are one node's, where the record does not say whose.
+    /// Selects the statements that must all come from one node, if the audit log does not name that node.
     pub sole: Option<fn(&str) -> bool>,
 }
 
 impl Grant {
-    /// Whether the statement's server and time are this grant's.
+    /// Returns whether the statement's server and time fall within this grant.
     pub fn covers(&self, statement: &Statement) -> bool {
         let over = self.over.get(&statement.server).copied().unwrap_or(f64::INFINITY);
         self.server.is_none_or(|server| server == statement.server)
@@ -38,7 +38,7 @@ impl Grant {
             && statement.from_ms <= self.to_ms.min(over) + ROUNDED_MS
     }
 
-    /// Whether it may be sent.
+    /// Returns whether this grant authorizes the statement.
     pub fn allows(&self, statement: &Statement) -> bool {
         self.covers(statement)
             && self.node.is_none_or(|node| Some(node) == statement.node)
@@ -60,7 +60,7 @@ impl Grant {
     }
 }
 
-/// Whether every changing part of it makes a server refuse writes, or cuts somebody's session.
+/// Returns whether every change in `sql` makes a server refuse writes, disables semi-sync or kills a session.
 pub fn is_fence(sql: &str) -> bool {
     const FENCING: [&str; 3] =
         ["SET GLOBAL SUPER_READ_ONLY=ON", "SET GLOBAL READ_ONLY=ON", "SET GLOBAL OFFLINE_MODE=ON"];
@@ -72,7 +72,7 @@ pub fn is_fence(sql: &str) -> bool {
     sql.split(';').filter(|part| crate::gather::general_log::is_changing(part)).all(is_part)
 }
 
-/// Everything the record allows.
+/// Returns all grants that follow from the audit log.
 pub fn grants(
     evidence: &Evidence,
     recoveries: &[Value],
@@ -93,8 +93,8 @@ pub fn grants(
     grants
 }
 
-/// What whoever leads sees to on a new primary afterwards: scheduled events run there; and where it could not forget its old source
-/// under a backup's lock, it does once the lock is gone.
+/// Returns the grant for the leader's follow-up work on a new primary: enabling scheduled events, and
+/// removing the old replication channel if a backup lock prevented that earlier.
 fn afterwards(evidence: &Evidence, recovery: &Value, events: &[Event]) -> Option<Grant> {
     let id = recovery["id"].as_u64().filter(|_| recovery["state"] == "succeeded")?;
     let ended = events.iter().find(|e| e.kind == "recovery_ended" && e.recovery == Some(id))?;
@@ -102,11 +102,12 @@ fn afterwards(evidence: &Evidence, recovery: &Value, events: &[Event]) -> Option
     Some(Grant {
         server: Some(server),
         only: Some(|sql| is_forgetting(sql) || is_waking(sql)),
-        ..Grant::any(format!("the end of recovery {id}"), ended.time_ms, f64::INFINITY)
+        ..Grant::any(format!("the follow-up of recovery {id}"), ended.time_ms, f64::INFINITY)
     })
 }
 
-/// Whether every changing part of it stops a whole channel or forgets it: the receiver alone is stopped for other ends.
+/// Returns whether every change in `sql` stops or removes a whole channel. Stopping only the IO thread does
+/// not count.
 fn is_forgetting(sql: &str) -> bool {
     const FORGETTING: [&str; 4] = ["STOP REPLICA", "STOP SLAVE", "RESET REPLICA ALL", "RESET SLAVE"];
     let is_part = |part: &str| {
@@ -128,23 +129,26 @@ fn is_waking(sql: &str) -> bool {
     sql.split(';').filter(|part| crate::gather::general_log::is_changing(part)).all(is_part)
 }
 
-/// A group marks the clusters in its care, from their adoption on, and whoever leads ends the sessions of those before it.
+/// Returns the grant for maintaining ownership markers and killing the sessions of earlier leaders, from the
+/// cluster's adoption on.
 fn marks(events: &[Event]) -> Option<Grant> {
     let adopted = events.iter().find(|e| e.kind == "discovered")?;
     Some(Grant {
         only: Some(is_care),
-        ..Grant::any("the care of a cluster".into(), adopted.time_ms, f64::INFINITY)
+        ..Grant::any("the ownership of the cluster".into(), adopted.time_ms, f64::INFINITY)
     })
 }
 
-/// A node that is cut off with a primary closes that, where policy asks for it: nobody is there to commit anything.
+/// Returns the grant that lets a node make a primary read-only while both are partitioned from the rest.
+/// Policy enables this; the node cannot commit a log entry for it.
 fn isolation(events: &[Event]) -> Option<Grant> {
     let asked = events.iter().find(|e| e.kind == "policy" && e.text.contains("demote_isolated_ms"))?;
-    let name = "the closing of isolated primaries".to_owned();
+    let name = "the demotion of isolated primaries".to_owned();
     Some(Grant { only: Some(is_fence), ..Grant::any(name, asked.time_ms, f64::INFINITY) })
 }
 
-/// Whether every changing part of it makes the schema `quorate`, makes or drops a mark there, or ends a session of Quorate's own.
+/// Returns whether every change in `sql` creates the `quorate` schema or its tables, creates or drops a
+/// marker there, or kills one of Quorate's own sessions.
 pub fn is_care(sql: &str) -> bool {
     const MARKING: [&str; 6] = [
         "CREATE TABLE IF NOT EXISTS QUORATE.WRITE_PROBE ",
@@ -178,7 +182,7 @@ fn of_recovery(
     let old = recovery["old_primary"].as_str().and_then(|address| evidence.number(address));
     let fence =
         Grant { server: old, only: Some(is_fence), ..Grant::any(format!("recovery {id}"), started, ended) };
-    // One that failed before its publication leaves the old primary fenced, or about to be.
+    // A recovery that failed before publishing leaves the old primary fenced, or about to be fenced.
     let fence = match recovery["state"] == "failed" {
         true => Grant { to_ms: f64::INFINITY, ..fence },
         false => fence,
@@ -208,7 +212,7 @@ fn of_recovery(
     grants
 }
 
-/// Steps of which nobody knows whether they were done: their statements may land after all.
+/// Returns grants for steps with an unknown outcome, whose statements may still arrive later.
 fn unknown_steps(evidence: &Evidence, recovery: &Value, id: u64, started: f64) -> Vec<Grant> {
     let steps = recovery["steps"].as_array().into_iter().flatten();
     let unknown = steps.filter(|step| step["outcome"].as_str().is_some_and(|o| o.starts_with("unknown")));
@@ -219,13 +223,13 @@ fn unknown_steps(evidence: &Evidence, recovery: &Value, id: u64, started: f64) -
             node: step["node"].as_u64(),
             only: Some(statements_of(name)),
             late: true,
-            ..Grant::any(format!("{name} of recovery {id}, which ended unknown"), started, f64::INFINITY)
+            ..Grant::any(format!("{name} of recovery {id}, whose outcome is unknown"), started, f64::INFINITY)
         }
     };
     unknown.map(grant).collect()
 }
 
-/// Which statements are a step's, by the step's name.
+/// Returns a predicate for the statements that belong to the named step.
 fn statements_of(step: &str) -> fn(&str) -> bool {
     match step {
         "stop_receiver" => |sql| sql.to_uppercase().starts_with("STOP "),
@@ -236,8 +240,8 @@ fn statements_of(step: &str) -> fn(&str) -> bool {
     }
 }
 
-/// By server: when the predecessor `node` is over there, a successor having taken over at `at_ms`. Where it slept through
-/// that, it is over everywhere.
+/// Returns, per server, when the permission of the previous owner `node` ends after a takeover at `at_ms`. If
+/// that node was frozen during the takeover, it ends everywhere when the node is resumed.
 fn over(
     evidence: &Evidence,
     node: Option<u64>,
@@ -251,12 +255,12 @@ fn over(
     servers.map(|server| (server, at(server))).collect()
 }
 
-/// `node 2 takes recovery 10 over in phase Decided`.
+/// Parses the new owner from an event such as `node 2 took over recovery 10 in phase Decided`.
 fn successor(text: &str) -> Option<u64> {
     text.strip_prefix("node ")?.split(' ').next()?.parse().ok()
 }
 
-/// By server: when a successor that took over at `at_ms` sent its first statement there.
+/// Returns, per server, when the node that took over at `at_ms` sent its first statement there.
 fn cleared(successor: u64, at_ms: f64, statements: &[Statement]) -> BTreeMap<usize, f64> {
     let mut cleared: BTreeMap<usize, f64> = BTreeMap::new();
     for statement in statements.iter().filter(|s| s.node == Some(successor) && s.from_ms >= at_ms) {
@@ -266,8 +270,9 @@ fn cleared(successor: u64, at_ms: f64, statements: &[Statement]) -> BTreeMap<usi
     cleared
 }
 
-/// Standing orders: issued by the publication against the old primary, by a failure against a candidate that may have been told
-/// to take writes, and by themselves against whoever takes writes beside the primary, or was left behind.
+/// Returns grants for rejoin tasks. Such a task is created for the old primary when a failover is published,
+/// for a candidate that a failed recovery may have made writable, and for a server that is writable alongside
+/// the primary or was left behind.
 fn orders(evidence: &Evidence, recoveries: &[Value], events: &[Event]) -> Vec<Grant> {
     let mut orders = Vec::new();
     for (at, event) in events.iter().enumerate() {
@@ -286,24 +291,25 @@ fn orders(evidence: &Evidence, recoveries: &[Value], events: &[Event]) -> Vec<Gr
         let over = events[at + 1..].iter().filter(of_server);
         let over =
             over.filter(|e| matches!(e.kind.as_str(), "rejoined" | "decided")).map(|e| e.time_ms).next();
-        let name = format!("the standing order against server {number}");
+        let name = format!("the rejoin task for server {number}");
         let to_ms = over.unwrap_or(f64::INFINITY);
         orders.push(Grant { server: Some(number), ..Grant::any(name, event.time_ms, to_ms) });
     }
     orders
 }
 
-/// A call and its settlement are both told by the kind `witness`; whose call it is, nobody tells.
+/// Returns grants for restarts of canary replicas. Events of kind `witness` mark both the start and the end
+/// of a restart, and do not name the node.
 fn witnesses(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
     let mut told = events.iter().filter(|e| e.kind == "witness");
     let mut grants = Vec::new();
     while let Some(call) = told.next() {
         let settled = told.next().map_or(f64::INFINITY, |e| e.time_ms);
         let server = call.server.as_deref().and_then(|address| evidence.number(address));
-        let name = format!("the witness called at log index {}", call.index);
+        let name = format!("the canary restart at log index {}", call.index);
         grants.push(Grant {
             server,
-            // A successor only sees to it that the receiver runs.
+            // A new leader only makes sure that the IO thread runs.
             sole: Some(|sql| sql.to_uppercase().contains("STOP ")),
             ..Grant::any(name, call.time_ms, settled)
         });

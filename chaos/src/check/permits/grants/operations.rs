@@ -1,8 +1,9 @@
-//! Operations that change no role: whoever leads carries them out, from their start to their end.
+//! Grants for operations that change no role. The leader may send their statements from their start to their
+//! end.
 
 use super::{Event, Grant};
 
-/// From the events that tell of them: their id is the log index of their start.
+/// Returns a grant for each operation in `events`. An operation's id is the log index of its start.
 pub fn operations(events: &[Event]) -> Vec<Grant> {
     let started = events.iter().filter(|event| event.kind == "operation_started");
     let grant = |start: &Event| {
