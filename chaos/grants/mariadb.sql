@@ -1,5 +1,5 @@
--- What the account `quorate` may do on MariaDB: exactly the grants that the README names.
--- The rig gives no others, so every scenario shows that these suffice.
+-- The privileges of the account `quorate` on MariaDB: exactly the grants in the README.
+-- The harness grants nothing else, so every scenario shows that these are sufficient.
 GRANT SLAVE MONITOR, BINLOG MONITOR, REPLICATION SLAVE, PROCESS, RELOAD ON *.* TO 'quorate'@'%';
 GRANT REPLICATION MASTER ADMIN, REPLICATION SLAVE ADMIN, READ_ONLY ADMIN, CONNECTION ADMIN ON *.* TO 'quorate'@'%';
 GRANT ALL ON quorate.* TO 'quorate'@'%';

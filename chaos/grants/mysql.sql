@@ -1,5 +1,5 @@
--- What the account `quorate` may do on MySQL: exactly the grants that the README names.
--- The rig gives no others, so every scenario shows that these suffice.
+-- The privileges of the account `quorate` on MySQL: exactly the grants in the README.
+-- The harness grants nothing else, so every scenario shows that these are sufficient.
 GRANT REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD ON *.* TO 'quorate'@'%';
 GRANT REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, PERSIST_RO_VARIABLES_ADMIN ON *.* TO 'quorate'@'%';
 GRANT SELECT ON performance_schema.* TO 'quorate'@'%';

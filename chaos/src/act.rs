@@ -1,4 +1,4 @@
-//! What a run plays: a scenario, or a case of the kill matrix.
+//! The test case that a run executes: a scenario, or a case of the kill matrix.
 
 use crate::{
     flavor::Flavor,
@@ -11,7 +11,7 @@ use crate::{
 use anyhow::Result;
 use std::time::Duration;
 
-/// What is played.
+/// The test case that a run executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     /// A named scenario.
@@ -21,7 +21,7 @@ pub enum Act {
 }
 
 impl Act {
-    /// The record's `scenario`.
+    /// Returns the record's `scenario`.
     pub fn name(self) -> String {
         match self {
             Act::Scenario(scenario) => scenario.name.into(),
@@ -29,7 +29,7 @@ impl Act {
         }
     }
 
-    /// The record's `variant`.
+    /// Returns the record's `variant`.
     pub fn variant(self, seed: u64, run: u64) -> String {
         match self {
             Act::Scenario(scenario) => scenario.variant(seed, run),
@@ -37,7 +37,7 @@ impl Act {
         }
     }
 
-    /// How a run may end.
+    /// Returns the outcomes with which a run passes.
     pub fn demand(self) -> &'static [Outcome] {
         match self {
             Act::Scenario(scenario) => scenario.ends,
@@ -45,7 +45,7 @@ impl Act {
         }
     }
 
-    /// What a run may do to the clients.
+    /// Returns the guarantees that clients have in this run.
     pub fn terms(self) -> Terms {
         match self {
             Act::Scenario(scenario) => scenario.terms,
@@ -61,7 +61,7 @@ impl Act {
         }
     }
 
-    /// Whether it can be played on that flavour.
+    /// Returns whether the case can run on `flavor`.
     pub fn plays_on(self, flavor: Flavor) -> bool {
         match self {
             Act::Scenario(scenario) => scenario.flavor.is_none_or(|only| only == flavor),
@@ -69,7 +69,7 @@ impl Act {
         }
     }
 
-    /// Whether packets must be dropped, or a file system mounted.
+    /// Returns whether the case drops packets or mounts a file system.
     pub fn needs_namespaces(self) -> bool {
         match self {
             Act::Scenario(scenario) => scenario.needs.namespaces,
@@ -77,7 +77,7 @@ impl Act {
         }
     }
 
-    /// Whether the binary must have pause points.
+    /// Returns whether the binary must have pause points.
     pub fn needs_pause_points(self) -> bool {
         match self {
             Act::Scenario(scenario) => scenario.needs.pause_points,
@@ -85,27 +85,27 @@ impl Act {
         }
     }
 
-    /// Whether nodes have an HTTP port.
+    /// Returns whether the nodes need an HTTP port.
     pub fn needs_http(self) -> bool {
         matches!(self, Act::Scenario(scenario) if scenario.needs.http)
     }
 
-    /// Whether an earlier release takes part.
+    /// Returns whether the case needs an earlier release.
     pub fn needs_previous(self) -> bool {
         matches!(self, Act::Scenario(scenario) if scenario.needs.previous)
     }
 
-    /// Whether MaxScale takes part.
+    /// Returns whether the case needs MaxScale.
     pub fn needs_maxscale(self) -> bool {
         matches!(self, Act::Scenario(scenario) if scenario.needs.maxscale)
     }
 
-    /// Whether nodes have clocks and syncs of their own.
+    /// Returns whether the case manipulates the nodes' clocks or syncs.
     pub fn needs_dials(self) -> bool {
         matches!(self, Act::Scenario(scenario) if scenario.needs.dials)
     }
 
-    /// Where the nodes pause, as they know it.
+    /// Returns the pause point, as the value of `QUORATE_PAUSE`.
     pub fn pause_point(self, variant: &str) -> String {
         match self {
             Act::Scenario(scenario) => scenario.pause_point(variant),
@@ -113,7 +113,7 @@ impl Act {
         }
     }
 
-    /// The topology it plays on, from what the command line asks for.
+    /// Returns the topology for this case, starting from the one requested on the command line.
     pub fn shape(self, asked: &Shape, variant: &str) -> Shape {
         match self {
             Act::Scenario(scenario) => scenario.shape(asked, variant),
@@ -121,7 +121,7 @@ impl Act {
         }
     }
 
-    /// What comes before the group hears of the servers.
+    /// Prepares the servers before the group discovers them.
     pub async fn prepare(self, stage: &mut Stage<'_>) -> Result<()> {
         match self {
             Act::Scenario(scenario) => scenario.prepare(stage).await,
@@ -129,7 +129,7 @@ impl Act {
         }
     }
 
-    /// Plays it.
+    /// Runs the test case.
     pub async fn play(self, stage: &mut Stage<'_>) -> Result<()> {
         match self {
             Act::Scenario(scenario) => scenario.play(stage).await,

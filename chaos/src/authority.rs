@@ -1,4 +1,4 @@
-//! The certificates of a run: one authority a process, and a leaf for each node and for the command line.
+//! TLS certificates for a run: one CA per harness process, and a certificate for each node and for the CLI.
 
 use anyhow::{Context, Result};
 use rcgen::{
@@ -14,22 +14,22 @@ static ISSUER: LazyLock<Option<CertifiedIssuer<'static, KeyPair>>> = LazyLock::n
     CertifiedIssuer::self_signed(params, KeyPair::generate().ok()?).ok()
 });
 
-/// PEM files of one holder.
+/// The PEM files of one certificate.
 #[derive(Clone, Debug)]
 pub struct Files {
-    /// The authority's certificate.
+    /// The CA certificate.
     pub ca: PathBuf,
-    /// The holder's own.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
 }
 
-/// Writes `NAME-ca.pem`, `NAME.pem` and `NAME.key` into that directory, for a holder who is known by these names.
+/// Writes `NAME-ca.pem`, `NAME.pem` and `NAME.key` into `dir`, with `known_as` as the subject alternative
+/// names.
 pub fn issue(dir: &Path, name: &str, known_as: &[String]) -> Result<Files> {
-    let issuer = ISSUER.as_ref().context("no authority could be made")?;
+    let issuer = ISSUER.as_ref().context("could not create the CA")?;
     let mut params = CertificateParams::new(known_as)?;
-    // OpenSSL takes a holder that is called like its issuer for its own issuer.
+    // OpenSSL treats a certificate with the same name as its issuer as self-signed.
     params.distinguished_name.push(DnType::CommonName, name);
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -45,7 +45,7 @@ pub fn issue(dir: &Path, name: &str, known_as: &[String]) -> Result<Files> {
     Ok(files)
 }
 
-/// The `[tls]` section of a node's file, with certificates for both ports.
+/// Returns the `[tls]` section of a node's configuration file, with certificates for both ports.
 pub fn section(dir: &Path, id: u64, group: &str, ip: IpAddr) -> Result<String> {
     let mut lines = String::new();
     for (port, name) in [("node", format!("node-{id}.{group}.quorate")), ("client", ip.to_string())] {

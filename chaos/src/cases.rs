@@ -1,4 +1,4 @@
-//! `cargo chaos case`: states of servers as another tool describes them, judged by the product's general rules. How stands in
+//! `cargo chaos case`: runs Quorate's analysis on server states described by another tool. See
 //! `tests/analysis_cases/peer.rs`.
 
 use crate::{paths, rig_error::rig_failure, sim};
@@ -6,15 +6,16 @@ use anyhow::Result;
 use clap::Args;
 use std::{path::PathBuf, process::Command};
 
-/// What is judged.
+/// Arguments of `cargo chaos case`.
 #[derive(Args)]
 pub struct CaseArgs {
-    /// Cases, as in tests/cases
+    /// Case files, in the format of tests/cases
     #[arg(required = true)]
     files: Vec<PathBuf>,
 }
 
-/// A line for each: `pass`, `differs on purpose: WHY`, or the difference. 1 where one differs otherwise.
+/// Prints one line per case: `pass`, `differs on purpose: WHY`, or the difference. Returns 1 if a case
+/// differs unexpectedly.
 pub fn run(args: &CaseArgs) -> Result<u8> {
     let whole = args.files.iter().map(std::path::absolute).collect::<Result<Vec<PathBuf>, _>>()?;
     let files = std::env::join_paths(&whole).map_err(|error| rig_failure(error.to_string()))?;

@@ -1,7 +1,8 @@
-//! What a run left behind, judged: each promise is one file with one function over plain values.
+//! The checks that judge a run. Each promise is one file with one function over plain values.
 //!
-//! A checker knows nothing of processes or files (`gather` reads those), so each has been seen to fail on a planted
-//! violation in its own tests. A check that cannot read its evidence fails the run, and the record names the check.
+//! A check touches no processes or files (`gather` reads those), so its unit tests can show that it detects
+//! an injected violation. A check that cannot read its evidence fails the run, and the record names that
+//! check.
 
 mod audit;
 mod blocks;
@@ -17,23 +18,23 @@ pub mod evidence;
 use evidence::Evidence;
 use serde::Serialize;
 
-/// What one checker came to.
+/// The result of one check, with its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// Name of the checker.
     pub check: &'static str,
     /// Violations, each a sentence.
     pub violations: Vec<String>,
-    /// Why it could not judge, or judged a part only.
+    /// Why the check could not run, or ran only in part.
     pub unread: Option<String>,
-    /// What is no violation and worth telling.
+    /// Observations that are not violations.
     pub notes: Vec<String>,
 }
 
-/// Looks at the evidence; gives violations, or why there is nothing to look at.
+/// A check: it returns the violations in the evidence, or why it could not run.
 type Check = fn(&Evidence) -> Verdict;
 
-/// Violations, and what could not be judged.
+/// The result of one check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     violations: Vec<String>,
@@ -53,7 +54,7 @@ impl From<Vec<String>> for Verdict {
     }
 }
 
-/// Every checker: its name, and what must hold.
+/// All checks: name, the property checked, and function.
 pub const CHECKS: [(&str, &str, Check); 8] = [
     ("lost-writes", "no acknowledged write is lost beyond what the durability mode allows", lost::check),
     ("one-writer", "two servers never take writes at once where that is promised", double::check),
@@ -61,15 +62,15 @@ pub const CHECKS: [(&str, &str, Check); 8] = [
     ("blocks", "no automatic recovery starts within a block", blocks::check),
     (
         "permits",
-        "no statement changes a server but under a recovery, order or witness, by who may send it",
+        "every statement that changes a server is authorized by the log and sent by an authorized node",
         permits::check,
     ),
     ("audit", "each recovery began once and ended once", audit::check),
     ("same-state", "all nodes hold the same state at the same log index", same_state::check),
-    ("bounds", "no node outgrows its bound of memory or disk", bounds::check),
+    ("bounds", "no node exceeds its memory or disk limit", bounds::check),
 ];
 
-/// Runs them all.
+/// Runs all checks.
 pub fn all(evidence: &Evidence) -> Vec<Finding> {
     let judged = CHECKS.iter().map(|(name, _, check)| {
         let Verdict { violations, unread, notes } = check(evidence);
@@ -82,9 +83,8 @@ pub fn all(evidence: &Evidence) -> Vec<Finding> {
 mod tests {
     use super::*;
 
-    /// A group that did nothing, and of which everything was read, is no violation of anything.
     #[test]
-    fn nothing_done_is_nothing_broken() {
+    fn an_idle_run_passes_every_check() {
         for finding in all(&Evidence::quiet()) {
             assert_eq!(finding.violations, Vec::<String>::new(), "{}", finding.check);
             assert_eq!(finding.unread, None, "{}", finding.check);

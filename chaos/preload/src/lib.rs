@@ -1,14 +1,15 @@
-//! Clocks and syncs of one process, as the rig wants them (chaos/src/preload.rs): loaded before libc (`LD_PRELOAD`), it answers
-//! in its place. What the rig wants stands in the file that `QUORATE_CHAOS_DIALS` names, little-endian numbers:
+//! An `LD_PRELOAD` library that replaces the clock and sync functions of libc in one process (see
+//! chaos/src/preload.rs). The harness controls it through the file named by `QUORATE_CHAOS_DIALS`, which
+//! holds five little-endian numbers:
 //!
-//! 1. nanoseconds that CLOCK_REALTIME is off,
-//! 2. nanoseconds that CLOCK_MONOTONIC is off,
-//! 3. nanoseconds that each `fsync`, `fdatasync` and `sync_file_range` takes longer,
-//! 4. not 0: they fail with EIO,
-//! 5. how many of them met either: counted here.
+//! 1. the offset of CLOCK_REALTIME in nanoseconds,
+//! 2. the offset of CLOCK_MONOTONIC in nanoseconds,
+//! 3. the delay added to each `fsync`, `fdatasync` and `sync_file_range`, in nanoseconds,
+//! 4. non-zero if those calls must fail with EIO,
+//! 5. the number of calls that were delayed or failed, counted by this library.
 //!
-//! CLOCK_BOOTTIME is the kernel's: a monotonic clock that is behind it is that of a machine that was suspended. So is whatever
-//! asks the kernel without libc; the kernel's timers know nothing of offsets.
+//! CLOCK_BOOTTIME is unchanged, so a monotonic clock that lags behind it looks like a suspended machine.
+//! Direct system calls and the kernel's timers are not affected either.
 
 use std::{
     ptr,
@@ -24,14 +25,14 @@ const DIALS: usize = 5;
 
 type Dials = [AtomicI64; DIALS];
 
-/// Where no file is named.
+/// The values used when no control file is named.
 static NONE: Dials = [const { AtomicI64::new(0) }; DIALS];
 static MAPPED: AtomicPtr<Dials> = AtomicPtr::new(ptr::null_mut());
 
-/// In place of libc's.
+/// Replaces libc's `clock_gettime`.
 ///
 /// # Safety
-/// As libc's: `time` is null or may be written to.
+/// As for libc's function, `time` must be null or writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
     // SAFETY: the same call with the same arguments.
@@ -48,19 +49,19 @@ pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) ->
     ended
 }
 
-/// In place of libc's.
+/// Replaces libc's `fsync`.
 #[unsafe(no_mangle)]
 pub extern "C" fn fsync(file: c_int) -> c_int {
     sync(libc::SYS_fsync, file)
 }
 
-/// In place of libc's.
+/// Replaces libc's `fdatasync`.
 #[unsafe(no_mangle)]
 pub extern "C" fn fdatasync(file: c_int) -> c_int {
     sync(libc::SYS_fdatasync, file)
 }
 
-/// In place of libc's: sled waits for its pages with it, under a lock that some of its writes take.
+/// Replaces libc's `sync_file_range`. sled calls it while holding a lock that some of its writes need.
 #[unsafe(no_mangle)]
 pub extern "C" fn sync_file_range(file: c_int, from: i64, bytes: i64, flags: c_uint) -> c_int {
     met().unwrap_or_else(|| {
@@ -74,7 +75,7 @@ fn sync(call: libc::c_long, file: c_int) -> c_int {
     met().unwrap_or_else(|| unsafe { libc::syscall(call, file) as c_int })
 }
 
-/// Waits as long as the rig wants; how the call ends, where the rig wants it to fail.
+/// Applies the configured delay. Returns the call's result if the call must fail.
 fn met() -> Option<c_int> {
     let (longer, fails) = (dial(2).unsigned_abs(), dial(3) != 0);
     if longer > 0 || fails {
@@ -82,7 +83,7 @@ fn met() -> Option<c_int> {
         thread::sleep(Duration::from_nanos(longer));
     }
     if fails {
-        // SAFETY: this thread's own.
+        // SAFETY: errno belongs to this thread.
         unsafe { *libc::__errno_location() = libc::EIO };
         return Some(-1);
     }
@@ -102,7 +103,7 @@ fn dial(which: usize) -> i64 {
 fn dials() -> &'static Dials {
     let mut dials = MAPPED.load(Ordering::Acquire);
     if dials.is_null() {
-        // Two threads may both map it: the same page.
+        // Two threads may both map the file; they get the same page.
         dials = map().unwrap_or(&raw const NONE as *mut Dials);
         MAPPED.store(dials, Ordering::Release);
     }
@@ -110,10 +111,10 @@ fn dials() -> &'static Dials {
     unsafe { &*dials }
 }
 
-/// The file's first page, shared with whoever writes to it.
+/// Maps the first page of the control file, shared with the harness.
 fn map() -> Option<*mut Dials> {
-    // SAFETY: calls of libc with strings that end in zero; the file is as long as what is read (the rig writes it whole before
-    // the process begins).
+    // SAFETY: libc is called with NUL-terminated strings, and the file is as long as the mapping, because the
+    // harness writes all of it before the process starts.
     let page = unsafe {
         let path = libc::getenv(c"QUORATE_CHAOS_DIALS".as_ptr());
         if path.is_null() {

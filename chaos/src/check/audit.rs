@@ -1,11 +1,11 @@
-//! Each recovery is in the audit exactly once: one start, and one end when it has ended (P4).
+//! Checks that the audit log has exactly one start for each recovery, and one end if it has ended (P4).
 
 use super::{Verdict, evidence::Evidence};
 use std::collections::BTreeSet;
 
 pub fn check(evidence: &Evidence) -> Verdict {
     let (Some(recoveries), Some(events)) = (&evidence.recoveries, &evidence.events) else {
-        return Verdict::unread("no node told the recoveries and events");
+        return Verdict::unread("no node returned the recoveries and events");
     };
     let count =
         |kind: &str, id: u64| events.iter().filter(|e| e.kind == kind && e.recovery == Some(id)).count();
@@ -23,9 +23,10 @@ pub fn check(evidence: &Evidence) -> Verdict {
             violations.push(format!("recovery {id}, {}, has {ended} ends in the audit", recovery["state"]));
         }
     }
-    let told: BTreeSet<u64> = events.iter().filter_map(|e| e.recovery).collect();
-    violations
-        .extend(told.difference(&known).map(|id| format!("events name recovery {id}, which is not listed")));
+    let in_events: BTreeSet<u64> = events.iter().filter_map(|e| e.recovery).collect();
+    violations.extend(
+        in_events.difference(&known).map(|id| format!("events name recovery {id}, which is not listed")),
+    );
     violations.into()
 }
 
@@ -48,14 +49,14 @@ mod tests {
         assert_eq!(check(&twice).violations.len(), 1);
         let never = with(|e| e.retain(|e| e.kind != "recovery_ended"));
         assert_eq!(check(&never).violations.len(), 1);
-        let unbegun = with(|e| e.retain(|e| e.kind != "recovery_started"));
-        assert_eq!(check(&unbegun).violations.len(), 1);
-        let stranger = with(|e| e.push(event(20, 1400.0, "decided", None, Some(11))));
-        assert_eq!(check(&stranger).violations.len(), 1);
+        let no_start = with(|e| e.retain(|e| e.kind != "recovery_started"));
+        assert_eq!(check(&no_start).violations.len(), 1);
+        let unlisted = with(|e| e.push(event(20, 1400.0, "decided", None, Some(11))));
+        assert_eq!(check(&unlisted).violations.len(), 1);
     }
 
     #[test]
-    fn a_running_one_has_not_ended() {
+    fn a_running_recovery_needs_no_end_event() {
         let mut evidence = with(|e| e.retain(|e| e.kind != "recovery_ended"));
         evidence.recoveries.as_mut().unwrap()[0]["state"] = json!("running");
         assert_eq!(check(&evidence), Verdict::default());
