@@ -256,7 +256,7 @@ impl fmt::Display for Event {
             },
             Self::Fault { number, what } => write!(f, "FAULT {number}: {what}"),
             Self::FaultOver { number, took } => {
-                write!(f, "fault {number} is over{}", if *took { "" } else { " (it met nothing)" })
+                write!(f, "fault {number} is over{}", if *took { "" } else { " (it had no effect)" })
             }
             Self::Told(what) => f.write_str(what),
         }
