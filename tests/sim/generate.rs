@@ -1,4 +1,5 @@
-//! A scenario from a seed: any topology, any policy within reason, at least three faults.
+//! Generates a scenario from a seed: a random topology, a reasonable random policy, and at least three
+//! faults.
 
 use quorate::model::{
     policy::{DrainPolicy, Policy, TooFewAckers},
@@ -18,14 +19,15 @@ use super::{
     together, wishes,
 };
 
-/// Before this nothing is harmed: the cluster is taken under care and looked at, milliseconds.
+/// Fault-free period at the start, in which the cluster is adopted and probed.
 const CALM_MS: u64 = 6_000;
-/// The faulty phase.
+/// Length of the phase with faults.
 const FAULTY_MS: u64 = 60_000;
-/// The healed phase.
+/// Length of the phase after all faults have ended.
 const HEALED_MS: u64 = 45_000;
 
-/// The scenario of a seed. That of tier B is the one of tier A with faults of Raft on top, and snapshots more often.
+/// Returns the scenario of a seed. Tier B uses the same base scenario, with added Raft faults and more
+/// frequent snapshots.
 pub fn scenario(sort: Sort, seed: u64) -> Scenario {
     let mut scenario = of_servers(seed, sort.kind);
     config_files::vary(seed, &mut scenario);
@@ -74,10 +76,10 @@ fn of_raft(rng: &mut Rng) -> Planned {
         19..=20 => AddVoter,
         21..=22 => Replace(node),
         23 => Wipe(node),
-        _ => unreachable!("fewer than 28"),
+        _ => unreachable!("the number is below 28"),
     };
     let for_ms = match fault {
-        // Long enough to miss what then only a snapshot has.
+        // Long enough to miss entries that then exist only in a snapshot.
         CutBoth(..) | Mute(_) | Deaf(_) => rng.range(500, 20_000),
         _ => length(rng),
     };
@@ -141,7 +143,7 @@ fn node(at: u64, datacenters: u8, rng: &mut Rng) -> NodePlan {
     }
 }
 
-/// A primary, replicas of it, and at times a replica of a replica.
+/// Generates a primary, its replicas, and sometimes second-tier replicas.
 fn servers(datacenters: u8, rng: &mut Rng) -> Vec<ServerPlan> {
     let plan = |source: Option<usize>, rng: &mut Rng| ServerPlan {
         datacenter: rng.range(0, u64::from(datacenters)) as u8,
@@ -203,7 +205,7 @@ fn faults(kind: Kind, semi_sync: bool, servers: usize, datacenters: u8, rng: &mu
 
 fn storm(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Vec<Planned> {
     let mut faults = Vec::new();
-    // Something that a recovery comes of, most times.
+    // Start with a primary failure, which usually causes a recovery.
     let first = *rng.pick(&[0, 0, 0, 1, 2, 3]);
     let at = When::At(CALM_MS + rng.range(0, 10_000));
     let primary = match first {
@@ -231,7 +233,8 @@ fn storm(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Vec
     faults
 }
 
-/// What meets a failover in its first moments: while verdicts are told, the start is proposed, the candidate drains.
+/// Generates a fault that hits a failover early: while verdicts are reported, the start is proposed, or the
+/// candidate catches up.
 fn beside(at: u64, rng: &mut Rng) -> Planned {
     let soon = When::At(at + rng.range(0, 60));
     let leader = WhoNode::Leader;
@@ -241,7 +244,7 @@ fn beside(at: u64, rng: &mut Rng) -> Planned {
         2 => Fault::KillNode(leader),
         3 => Fault::CutNodes(WhoNode::Other(0), leader),
         4 => Fault::Delay(rng.range(50, 800)),
-        // The first replica in line does not apply what it receives.
+        // The first replica does not apply what it receives.
         _ => {
             let when = When::At(at.saturating_sub(rng.range(200, 3_000)).max(CALM_MS));
             return Planned { when, for_ms: 15_000, fault: Fault::HoldApplier(Who::Other(0)) };
@@ -332,7 +335,7 @@ fn any(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Fault
     }
 }
 
-/// What harms one node's view only, or one direction of it.
+/// Generates a fault that affects only the nodes' view, possibly in one direction.
 fn observers(rng: &mut Rng) -> Planned {
     let who = WhoNode::Leader;
     let fault = match rng.range(0, 7) {
@@ -352,7 +355,7 @@ fn operations(kind: Kind, until: u64, rng: &mut Rng) -> Vec<(u64, Operation)> {
         return Vec::new();
     }
     let count = rng.range(1, 5);
-    let mut wish = |_| {
+    let mut request = |_| {
         let operation = match rng.range(0, 12) {
             0..=4 => Operation::Switchover,
             5 => Operation::Force,
@@ -364,5 +367,5 @@ fn operations(kind: Kind, until: u64, rng: &mut Rng) -> Vec<(u64, Operation)> {
         };
         (rng.range(CALM_MS, until), operation)
     };
-    (0..count).map(&mut wish).collect()
+    (0..count).map(&mut request).collect()
 }

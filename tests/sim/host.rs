@@ -1,4 +1,4 @@
-//! A node's process: its clocks, and its tasks, which a pause holds and a kill drops.
+//! A node's simulated process: its clocks and its tasks. A pause suspends the tasks and a kill drops them.
 
 use std::{
     pin::Pin,
@@ -28,38 +28,38 @@ pub struct Tasks {
     clock: Clock,
     state: AtomicU8,
     wakers: Mutex<Vec<Option<Waker>>>,
-    /// The end of its last pause that voids permits.
+    /// When the last stall that invalidates permits ended.
     woke: Mutex<Option<Instant>>,
-    /// Dropped when it is killed: those outside hear so.
+    /// Senders that are dropped when the process is killed, which notifies outside callers.
     served: Mutex<Vec<oneshot::Sender<()>>>,
     /// How often a task was polled, for profiling.
     pub polls: AtomicU64,
 }
 
 impl Tasks {
-    /// Of a process that runs.
+    /// Creates the empty task set of a running process.
     pub fn new(clock: Clock) -> Self {
         let (state, wakers, polls) = (AtomicU8::new(RUNS), Mutex::default(), AtomicU64::new(0));
         Self { clock, state, wakers, woke: Mutex::default(), served: Mutex::default(), polls }
     }
 
-    /// What is to be spawned in place of a task, at once.
+    /// Wraps a task so that it belongs to this process. The result must be spawned immediately.
     pub fn task(self: &Arc<Self>, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         self.clock.stir();
         Box::pin(Task { tasks: self.clone(), bell: None, inner: Some(task) })
     }
 
-    /// Nothing is polled from now on.
+    /// Stops polling the tasks.
     pub fn pause(&self) {
         self.state.store(PAUSED, Relaxed);
     }
 
-    /// Whether it has run since then without a pause that voids permits.
+    /// Returns whether the process has run since `since` without a stall that invalidates permits.
     pub fn ran_since(&self, since: Instant) -> bool {
         self.woke.lock().expect(POISON).is_none_or(|woke| woke <= since)
     }
 
-    /// Goes on; whatever became ready meanwhile is polled now. `woke`: permits from before that are void.
+    /// Resumes polling the tasks. If `woke` is set, permits from before that time become invalid.
     pub fn resume(&self, woke: Option<Instant>) {
         if woke.is_some() {
             *self.woke.lock().expect(POISON) = woke;
@@ -75,8 +75,8 @@ impl Tasks {
         self.served.lock().expect(POISON).clear();
     }
 
-    /// Something that somebody outside asks of this process, and waits for: what it ends with; `None` where the process is
-    /// killed first. Then the connection is lost, and nothing of the process, not even its memory, is looked at again.
+    /// Runs an outside caller's request against this process. Returns `None` if the process is killed first,
+    /// as with a lost connection. The process's memory is then not accessed again.
     pub async fn serve<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let (lives, gone) = oneshot::channel();
         {
@@ -100,7 +100,8 @@ impl Tasks {
         }
     }
 
-    /// The task's bell, and its place among the others'. The runtime has one waker for a task.
+    /// Registers a task's waker, and returns its slot and a tracking wrapper. The runtime uses one waker per
+    /// task.
     fn register(&self, waker: &Waker) -> (usize, Waker) {
         let mut wakers = self.wakers.lock().expect(POISON);
         let at = wakers.iter().position(Option::is_none).unwrap_or(wakers.len());
@@ -159,15 +160,16 @@ pub struct Clocks {
     began_ms: u64,
     /// Parts per million by which its monotonic clock is fast.
     drift: i64,
-    /// Milliseconds that the machine was suspended: BOOTTIME goes on, MONOTONIC does not.
+    /// Total time for which the machine was suspended. `CLOCK_BOOTTIME` includes it and `CLOCK_MONOTONIC`
+    /// does not.
     suspended_ms: AtomicU64,
     boot_ms: u64,
-    /// Wall clock less true time, milliseconds.
+    /// Offset of the wall clock from simulated time.
     wall_ms: AtomicI64,
 }
 
 impl Clocks {
-    /// Of a process that starts now on a machine that has been up for `boot_ms`.
+    /// Creates the clocks of a process that starts now on a machine that has been up for `boot_ms`.
     pub fn new(true_time: Clock, drift: i64, boot_ms: u64, wall_ms: i64) -> Self {
         let (suspended_ms, wall_ms) = (AtomicU64::new(0), AtomicI64::new(wall_ms));
         let began_ms = true_time.now_ms();
@@ -179,12 +181,12 @@ impl Clocks {
         (true_ms + true_ms * self.drift / 1_000_000).max(0) as u64
     }
 
-    /// The machine slept so long.
+    /// Records that the machine was suspended for `ms`.
     pub fn suspended(&self, ms: u64) {
         self.suspended_ms.fetch_add(ms, Relaxed);
     }
 
-    /// Somebody set the wall clock.
+    /// Moves the wall clock by `by_ms`.
     pub fn set_wall(&self, by_ms: i64) {
         self.wall_ms.fetch_add(by_ms, Relaxed);
     }
@@ -192,18 +194,16 @@ impl Clocks {
 
 /// [`Host`] of a simulated process.
 pub struct SimHost {
-    /// Its tasks.
     pub tasks: Arc<Tasks>,
-    /// Its clocks.
     pub clocks: Arc<Clocks>,
-    /// Its own pauses, as it notices them.
+    /// Total stall time that the process has detected, in milliseconds.
     pub pauses: Arc<Told<u64>>,
     names: (u64, u64, u64),
     named: AtomicU64,
 }
 
 impl SimHost {
-    /// Of a process; `names`: seed, node and process, for names that nobody else has.
+    /// Creates a host. `names` is (seed, node, boot), from which unique ids are derived.
     pub fn new(
         tasks: Arc<Tasks>,
         clocks: Arc<Clocks>,
@@ -214,7 +214,7 @@ impl SimHost {
     }
 }
 
-/// Where true time begins, Unix milliseconds.
+/// Unix time at which every run starts.
 const EPOCH_MS: i64 = 1_790_000_000_000;
 
 impl Host for SimHost {

@@ -1,5 +1,5 @@
-//! Seeds until a check fails: how planted mistakes are hunted (`cargo chaos mutants`). Says what came of it as one line of
-//! JSON, for the rig.
+//! Runs seeds until a check fails, which is how `cargo chaos mutants` detects mutants. The result is printed
+//! as one line of JSON.
 
 use std::{
     collections::BTreeMap,
@@ -14,20 +14,20 @@ use quorate::mistake;
 
 use super::{args::Hunt, batch, check, check::Violation, run, world::POISON};
 
-/// What one seed brought.
+/// The result of one seed.
 struct Played {
     seed: u64,
     simulated_ms: u64,
     violations: Vec<Violation>,
 }
 
-/// Plays seeds in their order until one is not kept, or all of them. Every seed before the first that failed was played,
-/// however many are played at once.
+/// Runs seeds in order until one fails a check, or all of them with `--all`. Every seed before the first
+/// failure is run, however many threads there are.
 pub fn run(hunt: &Hunt) -> ExitCode {
     let checks = checks();
     let next = AtomicU64::new(hunt.seeds.start);
     let found = AtomicBool::new(false);
-    let played = Mutex::new(Vec::new());
+    let results = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..hunt.jobs.max(1) {
             scope.spawn(|| {
@@ -39,14 +39,14 @@ pub fn run(hunt: &Hunt) -> ExitCode {
                     let run::Report { violations, simulated_ms, .. } = batch::play(hunt.sort, seed, false);
                     let named = violations.iter().any(|violation| checks.contains(&&*violation.check));
                     found.fetch_or(named, Relaxed);
-                    played.lock().expect(POISON).push(Played { seed, simulated_ms, violations });
+                    results.lock().expect(POISON).push(Played { seed, simulated_ms, violations });
                 }
             });
         }
     });
-    let mut played = played.into_inner().expect(POISON);
-    played.sort_by_key(|one| one.seed);
-    println!("{}", told(&played, &checks));
+    let mut results = results.into_inner().expect(POISON);
+    results.sort_by_key(|one| one.seed);
+    println!("{}", told(&results, &checks));
     ExitCode::SUCCESS
 }
 
@@ -54,10 +54,11 @@ fn checks() -> Vec<&'static str> {
     check::all().iter().map(|check| check.id()).collect()
 }
 
-/// By check: the first seed in which it failed, and how many seeds and simulated minutes had been played by then.
-fn told(played: &[Played], checks: &[&str]) -> serde_json::Value {
+/// Builds the JSON summary. For each check it has the first failing seed, and the seeds and simulated minutes
+/// run until then.
+fn told(results: &[Played], checks: &[&str]) -> serde_json::Value {
     let (mut simulated_ms, mut broken) = (0, BTreeMap::new());
-    for (at, one) in played.iter().enumerate() {
+    for (at, one) in results.iter().enumerate() {
         simulated_ms += one.simulated_ms;
         for Violation { check, what, .. } in &one.violations {
             broken.entry(check).or_insert_with(|| {
@@ -68,11 +69,11 @@ fn told(played: &[Played], checks: &[&str]) -> serde_json::Value {
         }
     }
     serde_json::json!({
-        "seeds": played.len(), "minutes": simulated_ms / 60_000, "broken": broken, "checks": checks,
+        "seeds": results.len(), "minutes": simulated_ms / 60_000, "broken": broken, "checks": checks,
     })
 }
 
-/// The mistakes that this build can make.
+/// Prints the mutants that this build can enable.
 pub fn list() -> ExitCode {
     let row = |row: &mistake::Row| serde_json::json!({"name": row.name, "promise": row.promise, "wrong": row.wrong});
     let rows: Vec<_> = mistake::TABLE.iter().map(row).collect();

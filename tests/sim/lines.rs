@@ -1,5 +1,6 @@
-//! Connections to servers, from nodes and from clients: packets in order, sent again until they arrive. A statement that
-//! meets a cut lands when the cut is healed, whether or not its sender still lives.
+//! TCP connections from nodes and clients to database servers. Packets arrive in order and are retransmitted
+//! until they do. A statement held up by a partition is executed when the partition heals, even if its sender
+//! has died.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,23 +10,23 @@ use super::{
     world::World,
 };
 
-/// Pause before a packet is sent again, at first and at most, milliseconds.
+/// Initial and maximum retransmission interval.
 const AGAIN_MS: u64 = 200;
 const AGAIN_MAX_MS: u64 = 1_600;
-/// After this a packet that does not arrive is given up, milliseconds.
+/// Time after which retransmission stops.
 const GIVEN_UP_MS: u64 = 60_000;
-/// Pause between two looks of a connection that waits for a frozen server's greeting, milliseconds.
+/// Polling interval of a connection that waits for a frozen server's greeting.
 const GREETING_MS: u64 = 40;
 
-/// A connection.
+/// Identifies a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LineNo(u64);
 
-/// What is done with an answer: once, with the answer or why there is none.
+/// Callback for a response, or for the reason why none will come.
 type OnAnswer = Box<dyn FnOnce(&mut World, Result<Answer, String>) + Send>;
-/// What is done with the end of dialling.
+/// Callback for the result of a connection attempt.
 type OnDialled = Box<dyn FnOnce(&mut World, Dialled) + Send>;
-/// What is done when the server's side ends.
+/// Callback for when the server closes the connection.
 type OnClosed = Box<dyn FnOnce(&mut World, String) + Send>;
 type Packet = Box<dyn FnOnce(&mut World) + Send>;
 
@@ -40,11 +41,11 @@ struct Line {
     dialled: Option<OnDialled>,
     closed: Option<OnClosed>,
     waiting: BTreeMap<Ticket, OnAnswer>,
-    /// Packets to the server that wait for one before them.
+    /// Packets queued for the server.
     out: VecDeque<Packet>,
-    /// One is on its way and not yet known to have arrived.
+    /// The first queued packet was dropped and awaits retransmission.
     stuck: bool,
-    /// When the last packet arrives there, and here.
+    /// Arrival time of the last packet at the server, and at the client.
     there_at: u64,
     here_at: u64,
 }
@@ -58,7 +59,8 @@ pub struct Lines {
 }
 
 impl World {
-    /// Dials a server; `dialled` hears how that ended, or nothing while no word comes. `owner`: node and process.
+    /// Connects to a server. `dialled` gets the result, and is not called while the server is silent. `owner`
+    /// is (node, boot).
     pub fn dial(
         &mut self,
         from: End,
@@ -89,12 +91,12 @@ impl World {
         no
     }
 
-    /// The connection request is there.
+    /// Handles a connection request that has arrived at the server.
     fn knock(&mut self, no: LineNo) {
         let Some(line) = self.lines.lines.get(&no).filter(|line| line.open) else { return };
         let (server, account, from) = (line.server, line.account, line.from);
         match self.connect_server(server, account, from) {
-            // It waits in the backlog: a server that thaws greets it.
+            // The request waits in the listen backlog until the server thaws.
             Dialled::Silent => self.after(GREETING_MS, move |world| world.knock(no)),
             end => {
                 if let Dialled::Greeted(session) = end {
@@ -112,14 +114,15 @@ impl World {
         }
     }
 
-    /// What is done when the server's side ends; nothing any more when the client's does first.
+    /// Sets the callback for when the server closes the connection. It is not called if the client closes
+    /// first.
     pub fn on_closed(&mut self, no: LineNo, closed: impl FnOnce(&mut World, String) + Send + 'static) {
         if let Some(line) = self.lines.lines.get_mut(&no) {
             line.closed = Some(Box::new(closed));
         }
     }
 
-    /// Sends statements in one round trip; `answered` hears the answer, or why there is none once that is known.
+    /// Sends statements in one round trip. `answered` gets the response or the connection error.
     pub fn ask(
         &mut self,
         no: LineNo,
@@ -139,17 +142,17 @@ impl World {
         });
     }
 
-    /// Whether the client's side is open, as far as it knows.
+    /// Returns whether the client considers the connection open.
     pub fn is_open(&self, no: LineNo) -> bool {
         self.lines.lines.get(&no).is_some_and(|line| line.open)
     }
 
-    /// Connection id on the server and all: the session, once there is one.
+    /// Returns the connection's server session, once it has one.
     pub fn session_of(&self, no: LineNo) -> Option<SessionNo> {
         self.lines.lines.get(&no).and_then(|line| line.session)
     }
 
-    /// The client closes its side; what it sent before still goes to the server.
+    /// Closes the client's side. Packets already sent still reach the server.
     pub fn hang_up(&mut self, no: LineNo) {
         let Some(line) = self.lines.lines.get_mut(&no).filter(|line| line.open) else { return };
         line.open = false;
@@ -168,16 +171,16 @@ impl World {
         });
     }
 
-    /// Every connection of a process that is gone: its kernel closes them.
+    /// Closes all connections of a dead process, as its kernel would.
     pub fn sessions_of_dead(&mut self, node: u64, boot: u64) {
-        let of_it = |(no, line): (&LineNo, &Line)| (line.owner == Some((node, boot))).then_some(*no);
-        let lines: Vec<LineNo> = self.lines.lines.iter().filter_map(of_it).collect();
+        let owned = |(no, line): (&LineNo, &Line)| (line.owner == Some((node, boot))).then_some(*no);
+        let lines: Vec<LineNo> = self.lines.lines.iter().filter_map(owned).collect();
         for line in lines {
             self.hang_up(line);
         }
     }
 
-    /// What a server sent.
+    /// Forwards a server's response or disconnect to the client.
     pub fn server_said(&mut self, happened: Happened) {
         match happened {
             Happened::Answered { session, ticket, answer } => {
@@ -201,7 +204,7 @@ impl World {
         }
     }
 
-    /// A packet to the server, behind those before it.
+    /// Queues a packet for the server.
     fn carry_in(&mut self, no: LineNo, packet: impl FnOnce(&mut World) + Send + 'static) {
         let Some(line) = self.lines.lines.get_mut(&no) else { return };
         line.out.push_back(Box::new(packet));
@@ -210,8 +213,8 @@ impl World {
         }
     }
 
-    /// Sends what waits, as far as the way is open.
-    fn push_out(&mut self, no: LineNo, again_ms: u64, since: u64) {
+    /// Sends the queued packets until the network drops one.
+    fn push_out(&mut self, no: LineNo, retransmit_ms: u64, since: u64) {
         let Some(line) = self.lines.lines.get(&no) else { return };
         let (from, to) = (line.from, End::Server(line.server.0));
         while let Some(line) = self.lines.lines.get_mut(&no) {
@@ -230,8 +233,8 @@ impl World {
             return self.give_up(no);
         }
         self.lines.lines.get_mut(&no).expect("it is there").stuck = true;
-        let next = (again_ms * 2).min(AGAIN_MAX_MS);
-        self.after(again_ms, move |world| world.push_out(no, next, since));
+        let next = (retransmit_ms * 2).min(AGAIN_MAX_MS);
+        self.after(retransmit_ms, move |world| world.push_out(no, next, since));
     }
 
     fn give_up(&mut self, no: LineNo) {
@@ -248,18 +251,18 @@ impl World {
         }
     }
 
-    /// A packet to the client, to be taken by its process.
+    /// Sends a packet to the client, to be handled in its process.
     fn carry_out(&mut self, no: LineNo, packet: impl FnOnce(&mut World) + Send + 'static) {
         self.try_to_client(no, Box::new(packet), AGAIN_MS, self.now);
     }
 
-    fn try_to_client(&mut self, no: LineNo, packet: Packet, again_ms: u64, since: u64) {
+    fn try_to_client(&mut self, no: LineNo, packet: Packet, retransmit_ms: u64, since: u64) {
         let Some(line) = self.lines.lines.get(&no) else { return };
         let (from, to, owner) = (End::Server(line.server.0), line.from, line.owner);
         let Some(delay) = self.net.delay(from, to, &mut self.rng) else {
             if self.now < since + GIVEN_UP_MS {
-                let next = (again_ms * 2).min(AGAIN_MAX_MS);
-                self.after(again_ms, move |world| world.try_to_client(no, packet, next, since));
+                let next = (retransmit_ms * 2).min(AGAIN_MAX_MS);
+                self.after(retransmit_ms, move |world| world.try_to_client(no, packet, next, since));
             }
             return;
         };

@@ -1,5 +1,5 @@
-//! The simulation: the real core and the real actors in a world of one seed. `docs/testing.md` says what it is and how it
-//! is run.
+//! The deterministic simulation: the product's core and actors run in a world that is determined by one seed.
+//! `docs/testing.md` describes it and how to run it.
 
 mod agenda;
 mod alone;
@@ -42,7 +42,7 @@ use std::process::ExitCode;
 
 use quorate::mistake;
 
-/// A run makes and drops a hundred thousand small things.
+/// A faster allocator, because a run allocates about a hundred thousand small objects.
 #[global_allocator]
 static HEAP: heap::Heap = heap::Heap;
 
@@ -65,13 +65,13 @@ fn main() -> ExitCode {
     }
 }
 
-/// A mistake that is asked for must be known, and this build must be able to make it.
+/// Checks that a requested mutant exists and is compiled into this build.
 fn mistake() -> Result<(), String> {
-    let asked = std::env::var_os(mistake::VARIABLE).is_some();
+    let requested = std::env::var_os(mistake::VARIABLE).is_some();
     match mistake::chosen() {
         Err(unknown) => Err(unknown.to_string()),
-        Ok(None) if asked => Err(format!(
-            "{} asks for a mistake, and this build can make none: it lacks the feature `planted-mistakes`",
+        Ok(None) if requested => Err(format!(
+            "{} requests a mutant, but this build lacks the feature `planted-mistakes`",
             mistake::VARIABLE
         )),
         Ok(_) => Ok(()),

@@ -1,14 +1,14 @@
-//! The network: who reaches whom, how late, and what is lost on the way. Ways are directed: a cut may be one-way, and
-//! may leave a third party that reaches both.
+//! The simulated network: reachability, latency and loss. Links are directed, so a partition can be one-way
+//! or partial.
 
 use std::collections::BTreeMap;
 
 use super::rng::Rng;
 
-/// Pause before a lost packet of a connection is sent again, milliseconds.
+/// Retransmission interval for a packet lost on a connection.
 const RESEND_MS: u64 = 200;
 
-/// An end of a way.
+/// A network endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum End {
     /// A node of Quorate.
@@ -20,7 +20,7 @@ pub enum End {
 }
 
 impl End {
-    /// Its kind, and its number among those.
+    /// Returns the endpoint's kind and its number within that kind.
     fn numbered(self) -> (usize, usize) {
         match self {
             Self::Node(number) => (0, number as usize),
@@ -30,33 +30,31 @@ impl End {
     }
 }
 
-/// Which ends a rule is about.
+/// The endpoints that a rule applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Select {
-    /// One.
     One(End),
-    /// All of a datacenter.
+    /// All endpoints in a datacenter.
     Datacenter(u8),
-    /// All that are in another.
+    /// All endpoints outside a datacenter.
     OutOf(u8),
     /// All nodes.
     Nodes,
-    /// Everyone.
     All,
 }
 
-/// What a rule does to what it meets.
+/// A rule's effect on matching packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Harm {
     /// Nothing passes.
     Cut,
-    /// So many percent are lost.
+    /// This percentage of packets is lost.
     Loss(u64),
-    /// So much later, milliseconds; and up to the same again.
+    /// Packets are delayed by between one and two times this many milliseconds.
     Delay(u64),
 }
 
-/// A rule in force.
+/// An active fault rule.
 #[derive(Debug, Clone)]
 struct Rule {
     from: Select,
@@ -72,16 +70,16 @@ pub struct Net {
     places: [Vec<u8>; 3],
     rules: BTreeMap<u64, Rule>,
     next: u64,
-    /// One way within a datacenter, milliseconds.
+    /// One-way latency within a datacenter.
     pub near_ms: u64,
-    /// One way between two, milliseconds.
+    /// One-way latency between datacenters.
     pub far_ms: u64,
-    /// Added to each, up to this.
+    /// Maximum random delay added to each packet.
     pub jitter_ms: u64,
 }
 
 impl Net {
-    /// Puts an end into a datacenter.
+    /// Assigns an endpoint to a datacenter.
     pub fn place(&mut self, end: End, datacenter: u8) {
         let (kind, number) = end.numbered();
         let places = &mut self.places[kind];
@@ -89,35 +87,35 @@ impl Net {
         places[number] = datacenter;
     }
 
-    /// Where an end is.
+    /// Returns an endpoint's datacenter.
     pub fn datacenter(&self, end: End) -> u8 {
         let (kind, number) = end.numbered();
         self.places[kind].get(number).copied().unwrap_or(0)
     }
 
-    /// Harms a way from now on; the number takes it away again.
+    /// Adds a fault rule and returns its number, for `heal`.
     pub fn harm(&mut self, from: Select, to: Select, harm: Harm) -> u64 {
         self.next += 1;
         self.rules.insert(self.next, Rule { from, to, harm, hits: 0 });
         self.next
     }
 
-    /// Takes a harm away; returns how often it met something.
+    /// Removes a fault rule and returns how many packets it affected.
     pub fn heal(&mut self, rule: u64) -> u64 {
         self.rules.remove(&rule).map_or(0, |rule| rule.hits)
     }
 
-    /// Whether no way is harmed.
+    /// Returns whether no fault rule is active.
     pub fn is_calm(&self) -> bool {
         self.rules.is_empty()
     }
 
-    /// Takes all harms away.
+    /// Removes all fault rules.
     pub fn heal_all(&mut self) {
         self.rules.clear();
     }
 
-    /// How long something takes from one end to another; `None`: it does not arrive.
+    /// Returns a packet's delay, or `None` if it is dropped.
     pub fn delay(&mut self, from: End, to: End, rng: &mut Rng) -> Option<u64> {
         if from == to {
             return Some(0);
@@ -153,11 +151,11 @@ impl Net {
         passes.then_some(delay)
     }
 
-    /// The same on a connection: what is lost is sent again. `None` only where the way is cut.
+    /// Returns a packet's delay including retransmissions, or `None` if the link is cut.
     pub fn late(&mut self, from: End, to: End, rng: &mut Rng) -> Option<u64> {
-        for again in 0..8 {
+        for retries in 0..8 {
             if let Some(delay) = self.delay(from, to, rng) {
-                return Some(delay + again * RESEND_MS);
+                return Some(delay + retries * RESEND_MS);
             }
             if !self.open(from, to) {
                 return None;
@@ -166,7 +164,7 @@ impl Net {
         Some(8 * RESEND_MS)
     }
 
-    /// Whether something would pass now, losses aside.
+    /// Returns whether the link is not cut. Random loss is ignored.
     pub fn open(&self, from: End, to: End) -> bool {
         let (here, there) = (self.datacenter(from), self.datacenter(to));
         !self

@@ -1,4 +1,4 @@
-//! A node: what survives its process, and the process while it lives.
+//! A Quorate node: its persistent state, and its process while it runs.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -20,58 +20,53 @@ use quorate::server::{
 
 /// One node.
 pub struct Node {
-    /// Random name of its directory (P9).
+    /// Identifies the node's data directory (P9).
     pub incarnation: Arc<str>,
-    /// What a restart finds again, in tier A.
+    /// Persistent state in tier A.
     pub disk: Disk,
-    /// The same in tier B.
+    /// Persistent state in tier B.
     pub home: Home,
-    /// Entries after which a snapshot is made, and how many are kept behind it.
+    /// Number of entries between snapshots, and number kept after one.
     pub snapshot_every: (usize, usize),
-    /// Its process, while it runs.
     pub process: Option<Process>,
-    /// Counts its processes.
+    /// Number of times the node has started.
     pub boots: u64,
-    /// Up to this much passes between a commit and its application, milliseconds.
+    /// Maximum delay between committing and applying an entry.
     pub apply_lag_ms: u64,
-    /// Up to this much passes until an entry is on disk, milliseconds.
+    /// Maximum time to sync an entry to disk.
     pub sync_ms: u64,
-    /// Starts of recoveries are held up on their way to its Raft.
+    /// A fault that delays recovery starts before they reach Raft.
     pub hold: Option<Hold>,
     /// Parts per million by which its clock is fast.
     pub drift: i64,
 }
 
-/// How starts are held up.
+/// A delay imposed on recovery starts.
 pub struct Hold {
-    /// For so long, milliseconds.
     pub ms: u64,
-    /// Whether there was one.
+    /// Whether a start was delayed.
     pub met: bool,
 }
 
 /// The process of a node.
 pub struct Process {
-    /// Which of its processes.
+    /// The number of this start of the node.
     pub boot: u64,
-    /// Its tasks.
     pub tasks: Arc<Tasks>,
-    /// Its clocks.
     pub clocks: Arc<Clocks>,
-    /// Tells its own pauses.
+    /// Total stall time that the process has detected, in milliseconds.
     pub pauses: Arc<Told<u64>>,
-    /// Paused: what has come in meanwhile.
+    /// Actions queued while the process is paused. `None` if it is running.
     pub held: Option<Vec<Due>>,
-    /// Its part in the group, in tier A.
+    /// Raft state in tier A.
     pub raft: Live,
-    /// The same in tier B, once it is open.
+    /// Raft state in tier B, once the store is open.
     pub member: Option<Member>,
-    /// Its actors.
     pub actors: Option<Actors>,
 }
 
 impl Node {
-    /// A node that has never run.
+    /// Creates a node that has never run.
     pub fn new(incarnation: String, snapshot_every: (usize, usize)) -> Self {
         Self {
             incarnation: incarnation.into(),
@@ -113,29 +108,29 @@ impl Began {
 }
 
 impl Node {
-    /// Polls of its present process' tasks.
+    /// Returns how often the current process's tasks have been polled.
     pub fn polls(&self) -> u64 {
         self.process.as_ref().map_or(0, |process| process.tasks.polls.load(Relaxed))
     }
 }
 
 impl World {
-    /// The process of a node, if it runs.
+    /// Returns a node's process, if it has one.
     pub fn process(&mut self, node: u64) -> Option<&mut Process> {
         self.nodes.get_mut(&node).and_then(|node| node.process.as_mut())
     }
 
-    /// Whether that very process still lives, paused or not.
+    /// Returns whether this boot of the node is still alive, paused or not.
     pub fn lives(&self, node: u64, boot: u64) -> bool {
         self.nodes.get(&node).and_then(|n| n.process.as_ref()).is_some_and(|p| p.boot == boot)
     }
 
-    /// Whether a node's process runs and is not paused.
+    /// Returns whether a node's process is alive and not paused.
     pub fn runs(&self, node: u64) -> bool {
         self.nodes.get(&node).and_then(|n| n.process.as_ref()).is_some_and(|p| p.held.is_none())
     }
 
-    /// Something that a process does: at once, or once it goes on after its pause; never, if it is gone.
+    /// Runs an action in a process: now, after its pause, or never if the process is gone.
     pub fn as_process(&mut self, node: u64, boot: u64, due: impl FnOnce(&mut World) + Send + 'static) {
         if !self.lives(node, boot) {
             return;
@@ -147,7 +142,7 @@ impl World {
         }
     }
 
-    /// The same after `ms`.
+    /// Calls `as_process` after `ms`.
     pub fn process_after(
         &mut self,
         node: u64,
@@ -167,7 +162,7 @@ impl World {
         true
     }
 
-    /// SIGCONT. The process notices within a beat that it slept.
+    /// SIGCONT. The process detects the stall within one tick of its stall detector.
     pub fn resume_node(&mut self, node: u64, slept_ms: u64, suspended: bool) -> bool {
         let beat = self.rng.range(0, 25);
         let woke = self.instant;
@@ -185,7 +180,7 @@ impl World {
         if slept_ms > 200 {
             self.process_after(node, boot, beat, move |world| {
                 if let Some(process) = world.process(node) {
-                    // A suspended machine's monotonic clock stood still with it.
+                    // The monotonic clock stops while a machine is suspended.
                     let more_ms = if suspended { 0 } else { slept_ms };
                     process.pauses.tell(process.pauses.now() + more_ms);
                 }
@@ -194,12 +189,12 @@ impl World {
         true
     }
 
-    /// SIGKILL. Its disk stays.
+    /// SIGKILL. The disk is kept.
     pub fn kill_node(&mut self, node: u64) -> bool {
         self.end_process(node, Crash::Process)
     }
 
-    /// The process ends, by itself or with its machine.
+    /// Ends a node's process by a crash or a power loss.
     pub fn end_process(&mut self, node: u64, how: Crash) -> bool {
         let Some(process) = self.nodes.get_mut(&node).and_then(|n| n.process.take()) else { return false };
         process.tasks.kill();
@@ -215,7 +210,7 @@ impl World {
         true
     }
 
-    /// Starts the process of a node, actors and all.
+    /// Starts a node's process and its actors.
     pub fn start_node(&mut self, node: u64) -> bool {
         if self.nodes.get(&node).is_none_or(|entry| entry.process.is_some()) {
             return false;
@@ -230,7 +225,7 @@ impl World {
         }
         let nodes = self.nodes[&node].disk.config().voters.keys().copied().collect();
         let log = SimLog::new(self, node);
-        // The actors look at their ports at once: outside of the world.
+        // The actors use their ports immediately, so they must start while the world is unlocked.
         let began = Began { sim, node, boot, host, log: Arc::new(log), nodes };
         self.handle.start(began.begin());
         true
@@ -238,7 +233,7 @@ impl World {
 
     /// The node loses its data directory: it comes back with an empty one, of another incarnation, under its old id.
     pub fn wipe_node(&mut self, node: u64) -> bool {
-        // A second one meanwhile may cost the majority: what helps then is `quorate nodes rescue`, a person's work.
+        // Losing a second node meanwhile could lose the quorum, which needs a manual `quorate nodes rescue`.
         if self.replacing.is_some() || !self.kill_node(node) {
             return false;
         }
@@ -247,7 +242,7 @@ impl World {
         true
     }
 
-    /// The same, whatever else is under way.
+    /// Wipes a node even if another is being replaced.
     pub fn wipe(&mut self, node: u64) {
         self.kill_node(node);
         let entry = self.nodes.get_mut(&node).expect("a node of the run");
@@ -257,7 +252,7 @@ impl World {
         self.start_node(node);
     }
 
-    /// An operator replaces a node under a new id: the old one leaves for good.
+    /// Replaces a node with one that has a new id, as an operator would.
     pub fn replace_node(&mut self, old: u64) -> bool {
         let new = self.nodes.keys().max().expect("nodes") + 1;
         let Some(entry) = self.nodes.get(&old) else { return false };
@@ -274,7 +269,7 @@ impl World {
         true
     }
 
-    /// Removes, then adds, each tried until it is in the log.
+    /// Removes the old voter and then adds the new one, retrying each until it is committed.
     fn replace_step(&mut self, old: u64, new: u64, tries: u32) {
         let voters = self.group.state.voters.clone();
         if voters.contains_key(&new) {
@@ -292,12 +287,12 @@ impl World {
         }
     }
 
-    /// Makes the process of a node, without its actors; returns what they live in.
+    /// Creates a node's process without its actors, and returns their host.
     fn boot_node(&mut self, node: u64) -> Arc<dyn Host> {
         let uptime = self.rng.range(10_000, 100_000_000);
         let now = self.now;
         let entry = self.nodes.get_mut(&node).expect("a node of the run");
-        assert!(entry.process.is_none(), "it runs already");
+        assert!(entry.process.is_none(), "the node is already running");
         entry.boots += 1;
         let boot = entry.boots;
         let clocks = Arc::new(Clocks::new(self.handle.clock().clone(), entry.drift, uptime, 0));

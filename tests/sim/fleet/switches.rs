@@ -1,4 +1,4 @@
-//! `SET GLOBAL`: the switches that keep clients out, behind whatever is writing, and those of semi-sync.
+//! `SET GLOBAL` for the read-only, offline-mode and semi-sync variables.
 
 use quorate::model::server::Flavor;
 
@@ -11,7 +11,7 @@ use super::{
 };
 
 impl SimServer {
-    /// `read_only`, `super_read_only`, `offline_mode`.
+    /// Sets `read_only`, `super_read_only` or `offline_mode`.
     pub(super) fn switch(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Turn {
         let mysql = self.flavor() == Flavor::MySql;
         let mut after = self.switches;
@@ -38,15 +38,16 @@ impl SimServer {
         ok()
     }
 
-    /// The global read lock waits for everybody who is writing.
+    /// Returns a wait or a timeout if other sessions are writing, because the global read lock waits for
+    /// them.
     fn behind_writers(&self, id: u64, wait: Option<Wait>, now_ms: u64) -> Option<Turn> {
         if !self.sessions.values().any(|other| other.id != id && other.blocks_switch()) {
             return None;
         }
-        let patience = self.sessions.get(&id).map_or(0, |session| session.lock_wait_ms);
+        let lock_wait_ms = self.sessions.get(&id).map_or(0, |session| session.lock_wait_ms);
         let until = match wait {
             Some(Wait::Switch(until)) => until,
-            _ => now_ms.saturating_add(patience),
+            _ => now_ms.saturating_add(lock_wait_ms),
         };
         Some(match now_ms >= until {
             true => fail(code::LOCK_WAIT_OVER, "Lock wait timeout exceeded; try restarting transaction"),
@@ -54,7 +55,7 @@ impl SimServer {
         })
     }
 
-    /// Cuts every client without an OK, and replicas too: their account is an ordinary one.
+    /// Sets `offline_mode`. Enabling it disconnects unprivileged clients without an OK, including replicas.
     fn switch_offline_mode(&mut self, own: u64, on: bool) -> Turn {
         self.switches.offline = on;
         self.facts_stale = true;
@@ -69,7 +70,7 @@ impl SimServer {
         ok()
     }
 
-    /// The variables of semi-sync.
+    /// Sets a semi-sync variable.
     pub(super) fn set_semi_sync(&mut self, statement: &Statement) -> Turn {
         if !self.spec.has_semi_sync() {
             return fail(code::UNKNOWN_VARIABLE, "Unknown system variable");

@@ -1,8 +1,8 @@
-//! Memory as one thread wants it that makes and drops small things all the time, as a simulated world does: a list of free
-//! blocks for each size, each thread's own, and nothing is looked for, merged or given back.
+//! An allocator for threads that allocate and free many small objects, as the simulation does. Each thread
+//! has one free list per size class. Blocks are never searched for, merged or returned to the system.
 //!
-//! A block that is freed by another thread than it was made by stays with that one. What a thread holds when it ends is
-//! lost: a batch has a few of them, for all of its time.
+//! A block stays with the thread that frees it. A thread's free blocks leak when it exits, which is
+//! acceptable because a batch uses a few long-lived threads.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -10,21 +10,21 @@ use std::{
     ptr::{self, null_mut},
 };
 
-/// Sizes go up by this; no block is aligned to more.
+/// Granularity of size classes, and the maximum alignment.
 const STEP: usize = 16;
-/// Larger blocks are the system's.
+/// Larger blocks come from the system allocator.
 const LARGEST: usize = 1_024;
-/// What is asked of the system at once.
+/// Size of each request to the system allocator.
 const CHUNK: usize = 1 << 16;
 
-/// A free block: where the next one is.
+/// A free block, which holds a pointer to the next one.
 struct Free(*mut Free);
 
-/// Of one thread.
+/// One thread's free memory.
 struct Blocks {
-    /// By size.
+    /// One free list per size class.
     free: [Cell<*mut Free>; LARGEST / STEP],
-    /// What is left of the newest chunk: from here, so many bytes.
+    /// Start and length of the unused part of the latest chunk.
     rest: Cell<(*mut u8, usize)>,
 }
 
@@ -37,7 +37,7 @@ thread_local! {
 /// The allocator.
 pub struct Heap;
 
-/// Which list serves it; `None`: the system does.
+/// Returns the size class for a layout, or `None` if the system allocator serves it.
 fn class(layout: Layout) -> Option<usize> {
     let small = layout.size().wrapping_sub(1) < LARGEST && layout.align() <= STEP;
     small.then(|| (layout.size() - 1) / STEP)
@@ -49,17 +49,17 @@ impl Blocks {
         if first.is_null() {
             return self.cut((class + 1) * STEP);
         }
-        // SAFETY: a block that `give` put there, and nobody has had since.
+        // SAFETY: `give` put this block on the list, and it has not been used since.
         self.free[class].set(unsafe { (*first).0 });
         first.cast()
     }
 
-    /// A new block.
+    /// Carves a new block from the current chunk.
     #[cold]
     fn cut(&self, size: usize) -> *mut u8 {
         let (mut from, mut left) = self.rest.get();
         if left < size {
-            // SAFETY: the layout is of `CHUNK` bytes, which are not none.
+            // SAFETY: `CHUNK` is not zero.
             from = unsafe { System.alloc(Layout::from_size_align_unchecked(CHUNK, STEP)) };
             left = CHUNK;
             if from.is_null() {
@@ -73,14 +73,15 @@ impl Blocks {
 
     fn give(&self, class: usize, block: *mut u8) {
         let block = block.cast::<Free>();
-        // SAFETY: the block is whoever's who frees it, of `STEP` bytes and more, and aligned to `STEP`.
+        // SAFETY: the caller owns the block, which has at least `STEP` bytes and is aligned to `STEP`.
         unsafe { block.write(Free(self.free[class].get())) };
         self.free[class].set(block);
     }
 }
 
-// SAFETY: a block is of its class's size, which is the layout's or more, in a chunk that is never given back, aligned to `STEP`
-// as all sizes and chunks are; and it is in one list at most, from its `dealloc` to the next `alloc` of its class.
+// SAFETY: a block has its class's size, which is at least the layout's. It lies in a chunk that is never
+// freed, and is aligned to `STEP` like all sizes and chunks. It is on at most one list, from its `dealloc`
+// until it is allocated again.
 unsafe impl GlobalAlloc for Heap {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match class(layout) {
@@ -93,7 +94,7 @@ unsafe impl GlobalAlloc for Heap {
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         match class(layout) {
             Some(class) => BLOCKS.with(|blocks| blocks.give(class, block)),
-            // SAFETY: as the caller promises; the system made it, as its layout is the same.
+            // SAFETY: the caller passes the original layout, so the system allocated the block.
             None => unsafe { System.dealloc(block, layout) },
         }
     }
@@ -106,7 +107,7 @@ unsafe impl GlobalAlloc for Heap {
         // SAFETY: as the caller promises.
         let block = unsafe { self.alloc(layout) };
         if !block.is_null() {
-            // SAFETY: it has so many bytes.
+            // SAFETY: the block has at least `layout.size()` bytes.
             unsafe { block.write_bytes(0, layout.size()) };
         }
         block
@@ -117,14 +118,14 @@ unsafe impl GlobalAlloc for Heap {
         let wanted = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
         match (class(layout), class(wanted)) {
             (Some(before), Some(after)) if before == after => return block,
-            // SAFETY: the system made it and would make the new one, too.
+            // SAFETY: both layouts belong to the system allocator.
             (None, None) => return unsafe { System.realloc(block, layout, size) },
             _ => {}
         }
-        // SAFETY: `size` is not none, as the caller promises.
+        // SAFETY: the caller promises that `size` is not zero.
         let new = unsafe { self.alloc(wanted) };
         if !new.is_null() {
-            // SAFETY: two blocks, each of at least so many bytes; the old one is the caller's to free.
+            // SAFETY: the blocks are distinct and large enough, and the caller owns the old one.
             unsafe {
                 ptr::copy_nonoverlapping(block, new, layout.size().min(size));
                 self.dealloc(block, layout);
@@ -139,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_lives_is_never_given_out_twice() {
+    fn live_blocks_never_overlap() {
         let layouts: Vec<Layout> =
             (1..200).map(|n| Layout::from_size_align(n * 7, 1 << (n % 5)).expect("small")).collect();
         let mut live: Vec<(*mut u8, Layout, u8)> = Vec::new();
@@ -148,14 +149,14 @@ mod tests {
             let mark = round as u8;
             if round % 3 == 2 {
                 let (block, layout, mark) = live.swap_remove(round * 17 % live.len());
-                // SAFETY: it lives, and this is its layout.
+                // SAFETY: the block is allocated with this layout.
                 let bytes = unsafe { std::slice::from_raw_parts(block, layout.size()) };
                 assert!(bytes.iter().all(|byte| *byte == mark));
-                // SAFETY: the same.
+                // SAFETY: the block is allocated with this layout.
                 unsafe { Heap.dealloc(block, layout) };
                 continue;
             }
-            // SAFETY: no layout is of nothing; the block is filled before it is read.
+            // SAFETY: no layout has size zero, and the block is filled before it is read.
             unsafe {
                 let block = Heap.alloc(layout);
                 assert_eq!(block as usize % layout.align(), 0);
@@ -165,7 +166,7 @@ mod tests {
         }
         for (block, layout, mark) in live {
             let size = layout.size() * 3;
-            // SAFETY: it lives, with this layout and then with that of the new size.
+            // SAFETY: the block is allocated with this layout, and after `realloc` with the new size.
             unsafe {
                 let grown = Heap.realloc(block, layout, size);
                 let bytes = std::slice::from_raw_parts(grown, layout.size());
