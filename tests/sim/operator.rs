@@ -1,4 +1,5 @@
-//! Operators: what people ask of Quorate while things go wrong. Each request has an id; some are sent twice.
+//! Simulated operators, who send requests to Quorate while faults are active. Each request has an id, and
+//! some are sent twice.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,13 +26,13 @@ use super::{
     world::{Sim, World},
 };
 
-/// How long an operator waits for an answer.
+/// How long an operator waits for a response.
 const ANSWER: Duration = Duration::from_secs(12);
 
-/// A wish.
+/// An operator's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// A planned change of the primary, to whom Quorate chooses.
+    /// A switchover to the replica that Quorate chooses.
     Switchover,
     /// A failover without a majority's verdict.
     Force,
@@ -39,26 +40,26 @@ pub enum Operation {
     Acknowledge,
     /// Automatic recoveries off, or on again.
     Recoveries(bool),
-    /// The primary is in downtime for so long, milliseconds.
+    /// Downtime for the primary, in milliseconds. 0 ends it.
     Downtime(u64),
-    /// The cluster is in maintenance for so long, milliseconds.
+    /// Maintenance for the cluster, in milliseconds. 0 ends it.
     Maintenance(u64),
     /// Replicas are moved.
     Arrange(Wish),
 }
 
 impl World {
-    /// An operator asks, through whichever node runs; twice where `again`.
-    pub fn operate(&mut self, operation: Operation, again: bool) {
+    /// Sends an operator's request through a random running node.
+    pub fn operate(&mut self, operation: Operation, send_twice: bool) {
         let running: Vec<u64> = self.nodes.keys().copied().filter(|id| self.runs(*id)).collect();
         if running.is_empty() {
             return;
         }
         self.operations += 1;
         let request = format!("request-{}", self.operations);
-        for _ in 0..=u32::from(again) {
+        for _ in 0..=u32::from(send_twice) {
             let node = *self.rng.pick(&running);
-            // A role change is asked of the leader: the API forwards it there.
+            // The API forwards switchovers and forced failovers to the leader.
             let node = match operation {
                 Operation::Switchover | Operation::Force => self.leader().unwrap_or(node),
                 _ => node,
@@ -72,16 +73,16 @@ impl World {
     }
 }
 
-/// What the state said to it.
+/// The state machine's response to a request.
 enum Answer {
-    /// Where in the log it took effect, and what it brought about.
+    /// The log index at which the request took effect, and a description.
     Done(Option<u64>, String),
-    /// Why it did not.
+    /// The reason for the refusal.
     Refused(String),
 }
 
 async fn ask(sim: Sim, tasks: Arc<Tasks>, actors: Actors, operation: Operation, request: String) {
-    let Some(asked) = sim.try_with(|world| world.now) else { return };
+    let Some(sent_at) = sim.try_with(|world| world.now) else { return };
     let work = async {
         match operation {
             Operation::Switchover => role_change(&sim, &actors, Kind::Switchover, &request).await,
@@ -97,27 +98,27 @@ async fn ask(sim: Sim, tasks: Arc<Tasks>, actors: Actors, operation: Operation, 
         Err(what) => (None, what),
     };
     sim.try_with(|world| {
-        let (what, after_ms) = (format!("{operation:?}: {what}"), world.now - asked);
+        let (what, after_ms) = (format!("{operation:?}: {what}"), world.now - sent_at);
         world.note(Event::OperatorTold { request, index, refused, after_ms, what });
     });
 }
 
 async fn change(sim: &Sim, actors: &Actors, operation: Operation, request: &str) -> Result<Answer, String> {
     let none = "there is no cluster yet";
-    let wish = match operation {
-        Operation::Arrange(wish) => {
+    let requested = match operation {
+        Operation::Arrange(requested) => {
             let cluster = sim.try_with(World::cluster_id).flatten().ok_or(none)?;
-            match planned(actors, &cluster, wish).await {
+            match planned(actors, &cluster, requested).await {
                 Err(refusal) => return Ok(Answer::Refused(refusal.to_string())),
-                Ok(None) => return Ok(Answer::Done(None, "it is so already".into())),
+                Ok(None) => return Ok(Answer::Done(None, "nothing to do".into())),
                 Ok(Some(change)) => change,
             }
         }
         _ => sim.try_with(|world| world.change_of(operation)).flatten().ok_or(none)?,
     };
-    let submitted = actors.tools.group.submit(wish, "operator", Some(request.to_owned()));
+    let submitted = actors.tools.group.submit(requested, "operator", Some(request.to_owned()));
     let until = Instant::now() + ANSWER;
-    let submitted = sim.clock().by(until, submitted).await.ok_or("no answer")?;
+    let submitted = sim.clock().by(until, submitted).await.ok_or("no response")?;
     match submitted.map_err(|error| error.to_string())? {
         (_, Outcome::Refused(refusal)) => Ok(Answer::Refused(refusal.to_string())),
         // A repeated request is answered with the first one's outcome.
@@ -161,12 +162,12 @@ async fn role_change(sim: &Sim, actors: &Actors, kind: Kind, request: &str) -> R
         Some(Ok(Ok(id))) => Ok(Answer::Done(Some(id), format!("recovery {id}"))),
         Some(Ok(Err(StartError::Refused(refusal)))) => Ok(Answer::Refused(refusal.to_string())),
         Some(Ok(Err(error @ StartError::NotCommitted(_)))) => Err(error.to_string()),
-        _ => Err("no answer: the node leads no more".into()),
+        _ => Err("no response: the node is no longer the leader".into()),
     }
 }
 
 impl World {
-    /// The run's cluster, once it is adopted.
+    /// Returns the id of the run's cluster, once it is adopted.
     pub fn cluster_id(&mut self) -> Option<quorate::model::server::ClusterId> {
         self.group.state.clusters.keys().next().cloned()
     }

@@ -1,5 +1,5 @@
-//! The other nodes, as one process asks them: over the simulated network, answered by the real answers of the other's
-//! actors, in its process.
+//! The simulated `Peers` port. Requests travel over the simulated network and are handled by the real actors
+//! in the other node's process.
 
 use std::{future::ready, time::Duration};
 
@@ -24,16 +24,14 @@ use super::{
     world::{Sim, World},
 };
 
-/// After this long without a word the transport gives a call up, milliseconds.
+/// Timeout for a call to a peer.
 const CALL_MS: u64 = 2_000;
 
 /// [`Peers`] of one process.
 pub struct SimPeers {
-    /// The world.
     pub sim: Sim,
-    /// Who asks.
+    /// The calling node.
     pub node: u64,
-    /// Its process.
     pub boot: u64,
 }
 
@@ -55,7 +53,7 @@ impl SimPeers {
             match clock.by(until, rx).await {
                 Some(Ok(answer)) => answer,
                 Some(Err(_)) => Err("the connection was lost".into()),
-                None => Err("no word from there".into()),
+                None => Err("no response from the peer".into()),
             }
         }
         .boxed()
@@ -132,7 +130,7 @@ impl World {
     ) {
         let incarnation = self.nodes.get(&from).map(|n| n.incarnation.clone());
         self.travel(End::Node(from), End::Node(to), move |world| {
-            // The gate: members of the group only, by the incarnation that the log names.
+            // Like the product's gate, accept only members with the incarnation that the log records.
             if !incarnation.is_some_and(|incarnation| world.admits(to, from, &incarnation)) {
                 return;
             }

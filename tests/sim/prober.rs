@@ -1,5 +1,5 @@
-//! A prober of one node on one server: the rules of `src/probe/prober.rs` and its very clockwork, over simulated
-//! connections.
+//! A simulated prober for one node and one server. It follows the rules of `src/probe/prober.rs` and uses the
+//! product's scheduler, over simulated connections.
 
 use std::{
     collections::BTreeMap,
@@ -24,17 +24,23 @@ use super::{
     world::{Sim, World},
 };
 
-/// A probe without an answer for this long is told as *silent*.
+/// A probe without a response for this long is reported as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
-/// Bound of dialling and login of a fresh attempt, and then of its answer, milliseconds.
+/// Timeout for a probe over a new connection.
 const FRESH_MS: u64 = 1_000;
-/// How long a late answer is awaited on the held connection, milliseconds.
+/// How long a late response is awaited on the persistent connection.
 const LINGER_MS: u64 = 60_000;
 
 enum Held {
+    /// The state of the persistent connection.
     None,
     Idle(LineNo),
-    Busy { seq: u64, began: Instant, told_silent: bool, line: LineNo },
+    Busy {
+        seq: u64,
+        began: Instant,
+        told_silent: bool,
+        line: LineNo,
+    },
 }
 
 struct Fresh {
@@ -66,17 +72,17 @@ struct Prober {
     wake_at: u64,
 }
 
-/// What a node last saw of a server, true milliseconds.
+/// What a node has really observed of a server, in simulated milliseconds. Checkers compare verdicts with it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LastSeen {
-    /// Its last answer.
+    /// Time of the last response.
     pub answered: Option<u64>,
-    /// The last refusal, or word that it goes down.
+    /// Time of the last refused or closed connection, or shutdown notice.
     pub gone: Option<u64>,
-    /// The last long silences that an answer ended, the newest first: when, and how long each was. What is committed late may rest
-    /// on an earlier one.
+    /// The latest long silences, newest first, each as (end time, length). A late commit may be based on an
+    /// earlier one.
     pub gaps: [Option<(u64, u64)>; 4],
-    /// The end of the last urgent attempt in which it gave no sign of life.
+    /// End of the last urgent probe that got no sign of life.
     pub silent_round: Option<u64>,
 }
 
@@ -89,7 +95,7 @@ pub struct Probers {
     pub seen: BTreeMap<(u64, usize), LastSeen>,
 }
 
-/// The owner's end.
+/// The handle through which the product controls a prober.
 pub struct SimProbe {
     sim: Sim,
     id: u64,
@@ -129,7 +135,7 @@ impl Probe for SimProbe {
 }
 
 impl World {
-    /// Starts one.
+    /// Starts a prober.
     pub fn start_prober(
         &mut self,
         (node, boot): (u64, u64),
@@ -171,20 +177,20 @@ impl World {
         }
     }
 
-    /// Lets time do its work with it, and sees to it that this happens again when it should.
+    /// Handles a prober's due timers and schedules its next wake-up.
     fn wake_prober(&mut self, id: u64) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let silent = prober.silence(now);
-        let mut told = Vec::from_iter(silent);
-        for event in &told {
-            // A late answer ends no round.
+        let mut events = Vec::from_iter(silent);
+        for event in &events {
+            // A late response does not end an urgent round.
             prober.settle(event);
         }
         if prober.expire(now) {
             self.silent_round(id);
         }
-        if !told.is_empty() {
+        if !events.is_empty() {
             self.linger(id);
         }
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
@@ -197,7 +203,7 @@ impl World {
         if prober.pace.is_due(now) {
             self.probe(id, now);
         }
-        self.tell(id, &mut told);
+        self.tell(id, &mut events);
         self.sleep_prober(id);
     }
 
@@ -229,10 +235,10 @@ impl World {
         });
     }
 
-    fn hurry(&mut self, id: u64, how: impl FnOnce(&mut Pace, Instant)) {
+    fn hurry(&mut self, id: u64, adjust: impl FnOnce(&mut Pace, Instant)) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        how(&mut prober.pace, now);
+        adjust(&mut prober.pace, now);
         self.wake_prober(id);
     }
 
@@ -259,14 +265,14 @@ impl World {
         let seq = prober.fresh.iter().filter(|f| f.urgent).map(|f| f.seq).max().unwrap_or(prober.seq);
         self.start_held(id, now);
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        let why = format!("no answer within {} ms", bound.as_millis());
+        let why = format!("no response within {} ms", bound.as_millis());
         let silence = Outcome::Silent(Silence { greeted: true, why });
         let silent = prober.event(seq, now, now + bound, true, silence);
         prober.urgents.push(Urgent { until: now + bound, seq, last: None, silent, answer });
         self.sleep_prober(id);
     }
 
-    /// A probe is due: over the held connection where it is free, else over a new one.
+    /// Starts a due probe, over the persistent connection if it is idle and otherwise over a new one.
     fn probe(&mut self, id: u64, now: Instant) {
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         match &prober.held {
@@ -292,7 +298,7 @@ impl World {
         });
     }
 
-    /// What is late is waited for until then. (Asked for once it is late: few are.)
+    /// Schedules the final timeout of a late probe. This is done only once a probe is late, because few are.
     fn linger(&mut self, id: u64) {
         let Some(prober) = self.probers.probers.get(&id) else { return };
         let Held::Busy { seq, began, line, .. } = prober.held else { return };
@@ -305,7 +311,7 @@ impl World {
                     prober.is_some_and(|p| matches!(p.held, Held::Busy { seq: held, .. } if held == seq));
                 if still {
                     world.hang_up(line);
-                    world.held_answered(id, seq, false, Err("no answer within 60 s".into()));
+                    world.held_answered(id, seq, false, Err("no response within 60 s".into()));
                 }
             });
         });
@@ -326,14 +332,14 @@ impl World {
         prober.pace.not_reset();
         let lost = matches!(outcome, Outcome::Closed(_) | Outcome::Silent(_));
         prober.held = if lost { Held::None } else { Held::Idle(line) };
-        let mut told = vec![prober.event(seq, began, now, false, outcome)];
+        let mut events = vec![prober.event(seq, began, now, false, outcome)];
         if lost && prober.fresh.is_empty() {
             self.start_fresh(id, false);
             if let Some(prober) = self.probers.probers.get_mut(&id) {
                 prober.pace.began(now);
             }
         }
-        self.tell(id, &mut told);
+        self.tell(id, &mut events);
         self.sleep_prober(id);
     }
 
@@ -356,7 +362,7 @@ impl World {
                 return;
             }
             let greeted = world.session_of(line).is_some();
-            let why = format!("no {} within {FRESH_MS} ms", if greeted { "answer" } else { "greeting" });
+            let why = format!("no {} within {FRESH_MS} ms", if greeted { "response" } else { "greeting" });
             world.fresh_ended(id, seq, Outcome::Silent(Silence { greeted, why }), false);
         });
     }
@@ -393,7 +399,7 @@ impl World {
             Outcome::Closed(_) => prober.pace.reset(!prober.urgents.is_empty(), now),
             _ => prober.pace.not_reset(),
         }
-        let mut told = vec![prober.event(seq, fresh.began, now, true, outcome)];
+        let mut events = vec![prober.event(seq, fresh.began, now, true, outcome)];
         let mut surplus = None;
         if keeps {
             match prober.held {
@@ -413,11 +419,12 @@ impl World {
         if let Some(line) = surplus {
             self.hang_up(line);
         }
-        self.tell(id, &mut told);
+        self.tell(id, &mut events);
         self.sleep_prober(id);
     }
 
-    /// The server's side of a connection ended. A fresh attempt hears of it by its answer.
+    /// Handles the server closing an idle connection. A running probe learns of it through its response
+    /// instead.
     fn line_closed(&mut self, id: u64, line: LineNo, why: String) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
@@ -426,25 +433,25 @@ impl World {
         }
         prober.held = Held::None;
         prober.seq += 1;
-        let mut told = vec![prober.event(prober.seq, now, now, false, Outcome::Closed(why))];
+        let mut events = vec![prober.event(prober.seq, now, now, false, Outcome::Closed(why))];
         self.start_fresh(id, false);
         if let Some(prober) = self.probers.probers.get_mut(&id) {
             prober.pace.began(now);
         }
-        self.tell(id, &mut told);
+        self.tell(id, &mut events);
         self.sleep_prober(id);
     }
 
-    fn tell(&mut self, id: u64, told: &mut Vec<ProbeEvent>) {
+    fn tell(&mut self, id: u64, events: &mut Vec<ProbeEvent>) {
         let now = self.now;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let mut silent_round = false;
-        for event in told.drain(..) {
+        for event in events.drain(..) {
             silent_round |= prober.settle(&event);
             if let Some(server) = prober.server {
                 self.probers.seen.entry((prober.node, server.0)).or_default().note(now, &event.outcome);
             }
-            // An observer that is so far behind is paused or gone.
+            // The channel is full only if the observer is paused or gone.
             let _ = prober.events.try_send(event);
         }
         if silent_round {
@@ -461,7 +468,7 @@ impl World {
     }
 }
 
-/// A silence of this length is remembered, milliseconds.
+/// Minimum length of a silence that is recorded.
 const GAP_MS: u64 = 900;
 
 impl LastSeen {
@@ -487,7 +494,7 @@ impl Prober {
         ProbeEvent { server, address, seq, began, ended, fresh, outcome }
     }
 
-    /// The held probe has just become late.
+    /// Returns a silence event if the probe on the persistent connection has just become late.
     fn silence(&mut self, now: Instant) -> Option<ProbeEvent> {
         let Held::Busy { seq, began, told_silent, .. } = &mut self.held else { return None };
         if *told_silent || now < *began + SILENT_AFTER {
@@ -496,11 +503,11 @@ impl Prober {
         *told_silent = true;
         let (seq, began) = (*seq, *began);
         self.pace.hurry(now);
-        let why = format!("no answer within {} ms", SILENT_AFTER.as_millis());
+        let why = format!("no response within {} ms", SILENT_AFTER.as_millis());
         Some(self.event(seq, began, now, false, Outcome::Silent(Silence { greeted: true, why })))
     }
 
-    /// Whether an urgent attempt ended by this, without a sign of life.
+    /// Completes the urgent probes that this event decides. Returns whether one ended without a sign of life.
     fn settle(&mut self, event: &ProbeEvent) -> bool {
         let mut silent = false;
         for mut urgent in std::mem::take(&mut self.urgents) {
@@ -520,7 +527,7 @@ impl Prober {
         silent
     }
 
-    /// Whether the time of an urgent attempt is over.
+    /// Completes the urgent probes that have timed out, and returns whether there were any.
     fn expire(&mut self, now: Instant) -> bool {
         let before = self.urgents.len();
         for urgent in std::mem::take(&mut self.urgents) {

@@ -1,7 +1,7 @@
-//! The model log: Raft in a few hundred lines, over the simulated network. It stands for openraft: the same promises to
-//! the actors, the same ways in which a proposal may be late, lost or of unknown fate, at a hundredth of the cost.
+//! The model log: a small Raft implementation that replaces openraft in tier A. It gives the actors the same
+//! guarantees and failure modes (late, lost or unknown proposals) at a hundredth of the cost.
 //!
-//! What it leaves out is tier B's: unsynced writes lost at a crash, joint membership, chunked snapshots.
+//! Lost unsynced writes, joint consensus and chunked snapshots are left to tier B.
 
 mod disk;
 mod elect;
@@ -26,22 +26,22 @@ pub use self::{
 };
 use super::{told::Told, trace::Event, world::World};
 
-/// Timings of a group, as the product's profiles have them.
+/// Raft timings, matching the product's profiles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two heartbeats, milliseconds.
+    /// Heartbeat interval.
     pub heartbeat_ms: u64,
-    /// Longest silence before an election; half of it in the best case.
+    /// Maximum election timeout. The minimum is half of it.
     pub election_max_ms: u64,
 }
 
 impl Timing {
-    /// After this long a proposal's fate is unknown, and a read barrier has failed.
+    /// Returns the timeout after which a proposal's outcome is unknown and a read barrier fails.
     pub fn answer_ms(self) -> u64 {
         self.election_max_ms * 5
     }
 
-    /// Whether these are the product's profile `lan`; else they are `wan`.
+    /// Returns whether these are the timings of the `lan` profile rather than `wan`.
     pub fn is_lan(self) -> bool {
         self == Self::default()
     }
@@ -53,32 +53,30 @@ impl Default for Timing {
     }
 }
 
-/// What an onlooker knows of the group.
+/// The simulation's global view of the Raft group.
 #[derive(Default)]
 pub struct Group {
-    /// Timings.
     pub timing: Timing,
-    /// The committed sequence; nothing in it ever changes.
+    /// The committed entries, which never change.
     pub committed: Vec<Arc<Entry>>,
-    /// The state that it makes.
+    /// The state that the committed entries produce.
     pub state: State,
-    /// Who led in each term: one at most.
+    /// The leader of each term.
     pub leaders: BTreeMap<u64, u64>,
     /// Every incarnation that was ever a member, by id.
     pub members_ever: BTreeMap<u64, String>,
-    /// Index of the first of them.
+    /// Log index of the first entry in `committed`.
     pub first: u64,
-    /// Newest index of which anybody was told that it is in the log for good.
+    /// Highest index that was acknowledged to a proposer.
     pub acknowledged: u64,
 }
 
-/// What of a node's part others see without waiting.
+/// The part of a node's Raft state that its actors read directly.
 pub struct Replica {
     /// The state as applied here.
     pub state: Mutex<State>,
-    /// Its index.
+    /// The applied index.
     pub applied: Told<u64>,
-    /// Who leads.
     pub leadership: Told<Leadership>,
     /// Newest membership in the log.
     pub config: Mutex<Config>,
@@ -91,7 +89,7 @@ enum Role {
     Leader,
 }
 
-/// A follower as its leader knows it.
+/// A leader's replication progress for one follower.
 #[derive(Debug, Clone, Default)]
 struct Progress {
     matched: u64,
@@ -101,7 +99,7 @@ struct Progress {
     snapshot_ms: Option<u64>,
 }
 
-/// Who waits for a read index.
+/// The requester of a read index.
 enum Asker {
     Here(oneshot::Sender<Option<u64>>),
     Node { node: u64, boot: u64, id: u64 },
@@ -115,9 +113,9 @@ struct Barrier {
 
 type Answer = oneshot::Sender<Result<Committed, ProposeError>>;
 
-/// A node's part in the group while its process lives.
+/// A node's volatile Raft state.
 pub struct Live {
-    /// Shared with its actors.
+    /// State shared with the node's actors.
     pub replica: Arc<Replica>,
     role: Role,
     leader: Option<u64>,
@@ -139,7 +137,7 @@ pub struct Live {
 }
 
 impl Live {
-    /// As a restart finds it: the snapshot, and the rest of the log not yet known to be committed.
+    /// Restores the state after a restart from the snapshot. Later entries are not yet known to be committed.
     pub fn restore(disk: &Disk, now: u64) -> Self {
         let (state, applied) = match &disk.snapshot {
             Some(snapshot) => (decode(&snapshot.bytes), snapshot.index),
@@ -174,12 +172,12 @@ impl Live {
         }
     }
 
-    /// Whether it believes that it leads.
+    /// Returns whether the node considers itself the leader.
     pub fn leads(&self) -> bool {
         self.role == Role::Leader
     }
 
-    /// Proposals without an answer.
+    /// Returns the number of pending proposals.
     fn proposals(&self) -> usize {
         self.pending.len()
     }
@@ -189,7 +187,7 @@ impl Live {
         self.applied
     }
 
-    /// For the reader of a run that came to a stop.
+    /// Describes the Raft state, for debugging a stuck run.
     pub fn in_words(&self, disk: &Disk) -> String {
         let peer = |(id, p): (&u64, &Progress)| format!("{id}: matched {}, next {}", p.matched, p.next);
         let peers: Vec<String> = self.peers.iter().map(peer).collect();
@@ -215,30 +213,30 @@ fn decode(bytes: &[u8]) -> State {
 }
 
 impl Group {
-    /// Index that the next committed entry has: the model log counts from 1, openraft from 0.
+    /// Returns the index of the next entry to be committed. The model log counts from 1, openraft from 0.
     pub fn next_index(&self) -> u64 {
         self.first + self.committed.len() as u64
     }
 
-    /// A committed entry.
+    /// Returns a committed entry.
     pub fn entry(&self, index: u64) -> Option<&Arc<Entry>> {
         self.committed.get(index.checked_sub(self.first)? as usize)
     }
 }
 
 impl World {
-    /// An entry was found committed by a node of the model log: by the first that knows, for the onlooker.
+    /// Records an entry that a model log node is applying, or checks it against the one already recorded.
     fn note_model_committed(&mut self, index: u64, entry: &Arc<Entry>) {
         match self.group.entry(index) {
             Some(before) => assert!(
                 Arc::ptr_eq(before, entry),
-                "the model log lost committed entry {index}: a fault of the rig"
+                "the model log lost committed entry {index}: a bug in the harness"
             ),
             None => self.note_committed(index, entry),
         }
     }
 
-    /// An entry is committed, as an onlooker sees it.
+    /// Adds a committed entry to the global view and applies it.
     pub fn note_committed(&mut self, index: u64, entry: &Arc<Entry>) {
         assert_eq!(index, self.group.next_index(), "entries are committed in order");
         self.group.committed.push(entry.clone());
@@ -250,7 +248,7 @@ impl World {
     }
 }
 
-/// One entry on one state, as the product's state machine does it.
+/// Applies one entry, as the product's state machine does.
 fn apply(state: &mut State, index: u64, entry: &Entry) -> Option<Outcome> {
     match &entry.load {
         Load::Blank => None,

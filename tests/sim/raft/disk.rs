@@ -1,4 +1,4 @@
-//! What a node of the model log keeps over a restart: term, vote, log, snapshot, membership.
+//! The persistent state of a model log node: term, vote, log, snapshot and membership.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,51 +7,48 @@ use quorate::core::replicated::Command;
 /// Voters with the incarnation each is bound to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Config {
-    /// Voters.
     pub voters: BTreeMap<u64, Arc<str>>,
 }
 
 impl Config {
-    /// The voters as the product names them.
+    /// Returns the voters in the product's representation.
     pub fn named(&self) -> BTreeMap<u64, String> {
         self.voters.iter().map(|(id, incarnation)| (*id, incarnation.to_string())).collect()
     }
 }
 
-/// What an entry carries.
+/// The payload of a log entry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Load {
-    /// Nothing: a new leader's first.
+    /// A new leader's first entry.
     Blank,
-    /// Who votes.
+    /// A membership change.
     Config(Config),
-    /// A command.
     Command(Command),
 }
 
-/// One entry.
+/// A log entry.
 #[derive(Debug, PartialEq)]
 pub struct Entry {
     /// Term of the leader that made it.
     pub term: u64,
-    /// What it carries.
     pub load: Load,
 }
 
 /// A state as of an index.
 #[derive(Debug)]
 pub struct Snapshot {
-    /// Last index in it.
+    /// The last included index.
     pub index: u64,
-    /// Its term.
+    /// The term of that entry.
     pub term: u64,
-    /// Membership as of it.
+    /// The membership at that index.
     pub config: Config,
     /// The state, as the product encodes it.
     pub bytes: Vec<u8>,
 }
 
-/// Entries from `base` on; what is below is in the snapshot.
+/// The log entries after `base`. Earlier ones are in the snapshot.
 #[derive(Debug, Default)]
 pub struct EntryLog {
     base: u64,
@@ -60,23 +57,22 @@ pub struct EntryLog {
 }
 
 impl EntryLog {
-    /// Index and term of the last.
+    /// Returns the index and the term of the last entry.
     pub fn last(&self) -> (u64, u64) {
         let index = self.base + self.entries.len() as u64;
         (index, self.entries.last().map_or(self.base_term, |entry| entry.term))
     }
 
-    /// Index below which nothing is held.
+    /// Returns the last compacted index.
     pub fn base(&self) -> u64 {
         self.base
     }
 
-    /// Entries held.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Term of an index, where it is known.
+    /// Returns the term of an index, if known.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         match index {
             _ if index == self.base => Some(self.base_term),
@@ -84,18 +80,17 @@ impl EntryLog {
         }
     }
 
-    /// An entry.
     pub fn get(&self, index: u64) -> Option<&Arc<Entry>> {
         self.entries.get(index.checked_sub(self.base + 1)? as usize)
     }
 
-    /// Up to `most` entries from `index` on.
-    pub fn from(&self, index: u64, most: usize) -> Vec<Arc<Entry>> {
+    /// Returns up to `max` entries starting at `index`.
+    pub fn from(&self, index: u64, max: usize) -> Vec<Arc<Entry>> {
         let skip = (index - self.base - 1) as usize;
-        self.entries.iter().skip(skip).take(most).cloned().collect()
+        self.entries.iter().skip(skip).take(max).cloned().collect()
     }
 
-    /// Adds one.
+    /// Appends an entry and returns its index.
     pub fn push(&mut self, entry: Arc<Entry>) -> u64 {
         self.entries.push(entry);
         self.last().0
@@ -113,21 +108,20 @@ impl EntryLog {
         (self.base, self.base_term) = (index, term);
     }
 
-    /// Begins anew behind a snapshot.
+    /// Empties the log so that it continues after a snapshot.
     pub fn reset(&mut self, index: u64, term: u64) {
         (self.base, self.base_term) = (index, term);
         self.entries.clear();
     }
 }
 
-/// All of it.
+/// A node's persistent Raft state.
 #[derive(Debug, Default)]
 pub struct Disk {
     /// Newest term seen.
     pub term: u64,
-    /// Who has its vote in that term.
+    /// The candidate that the node voted for in that term.
     pub voted: Option<u64>,
-    /// The log.
     pub log: EntryLog,
     /// The newest snapshot.
     pub snapshot: Option<Arc<Snapshot>>,
@@ -136,13 +130,13 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// The newest membership in the log, committed or not.
+    /// Returns the latest membership in the log, committed or not.
     pub fn config(&self) -> &Config {
         static NOBODY: Config = Config { voters: BTreeMap::new() };
         self.configs.last().map_or(&NOBODY, |(_, config)| config)
     }
 
-    /// The membership as of an index.
+    /// Returns the membership at an index.
     pub fn config_at(&self, index: u64) -> Config {
         self.configs.iter().rev().find(|(at, _)| *at <= index).map(|(_, c)| c.clone()).unwrap_or_default()
     }
@@ -162,8 +156,8 @@ impl Disk {
         self.configs.retain(|(at, _)| *at < index);
     }
 
-    /// Takes a snapshot in. Where the log holds its last entry, what follows that stays: this node has acknowledged it, and its
-    /// leader sends nothing again that was acknowledged.
+    /// Installs a snapshot. If the log contains its last entry, the later entries are kept: the node has
+    /// acknowledged them, so the leader will not send them again.
     pub fn begin_behind(&mut self, snapshot: Arc<Snapshot>) {
         let index = snapshot.index;
         match self.log.term_at(index) == Some(snapshot.term) {

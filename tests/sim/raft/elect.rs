@@ -1,4 +1,4 @@
-//! Elections: a pre-vote first, then the vote; one leader a term at most.
+//! Elections in the model log, with a pre-vote phase.
 
 use quorate::raft::Leadership;
 
@@ -12,30 +12,31 @@ use crate::{
 /// A request for a vote.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ask {
-    /// Only asks whether it would be given.
+    /// Whether this is a pre-vote.
     pub(super) pre: bool,
     pub(super) term: u64,
     pub(super) last: (u64, u64),
 }
 
-/// What somebody sends, as the product's gate tells it (`raft::gate::Call`): they differ in what an unknown sender may do.
+/// The kind of a message, as in the product's `raft::gate::Call`. It decides whether an unknown sender is
+/// accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Call {
-    /// From whoever leads: a node that lags may not know it yet.
+    /// From a leader, which a lagging node may not know yet.
     Leading,
-    /// A candidate's: unknown to one that lags; one that was taken out has no say.
+    /// From a candidate. An unknown one is accepted, but a removed one is not.
     Voting,
-    /// Of members to members.
+    /// Between members.
     Member,
 }
 
 impl World {
-    /// A process takes its part up.
+    /// Starts Raft in a new process.
     pub fn begin_raft(&mut self, node: u64) {
         self.arm_election(node);
     }
 
-    /// Puts the next election off, as after every word of a leader.
+    /// Resets the election timer.
     pub(super) fn arm_election(&mut self, node: u64) {
         let max = self.group.timing.election_max_ms;
         let at = self.now + self.rng.range(max / 2, max + 1);
@@ -50,7 +51,7 @@ impl World {
 
     fn election_timer(&mut self, node: u64) {
         let now = self.now;
-        let process = self.process(node).expect("timers die with it");
+        let process = self.process(node).expect("timers end with their process");
         process.raft.timer_armed = false;
         if process.raft.leads() {
             return;
@@ -64,7 +65,7 @@ impl World {
         self.arm_election(node);
     }
 
-    /// Asks for votes, if it has one itself.
+    /// Starts an election or a pre-vote, if the node is a voter.
     fn stand(&mut self, node: u64, pre: bool) {
         let entry = self.nodes.get_mut(&node).expect("a node");
         let config = entry.disk.config();
@@ -76,7 +77,7 @@ impl World {
             entry.disk.term += 1;
             entry.disk.voted = Some(node);
         }
-        let ask = Ask { pre, term: entry.disk.term + u64::from(pre), last: entry.disk.log.last() };
+        let request = Ask { pre, term: entry.disk.term + u64::from(pre), last: entry.disk.log.last() };
         let live = &mut entry.process.as_mut().expect("it runs").raft;
         live.role = Role::Candidate;
         live.pre = pre;
@@ -84,50 +85,50 @@ impl World {
         live.leader = None;
         self.tell_leadership(node);
         for voter in others {
-            self.send_as(Call::Voting, node, voter, move |world, to| world.asked_for_vote(to, node, ask));
+            self.send_as(Call::Voting, node, voter, move |world, to| world.asked_for_vote(to, node, request));
         }
         self.count_votes(node);
     }
 
-    fn asked_for_vote(&mut self, node: u64, from: u64, ask: Ask) {
-        if ask.term > self.nodes[&node].disk.term && !ask.pre {
-            self.follow(node, ask.term, None);
+    fn asked_for_vote(&mut self, node: u64, from: u64, request: Ask) {
+        if request.term > self.nodes[&node].disk.term && !request.pre {
+            self.follow(node, request.term, None);
         }
         let min = self.group.timing.election_max_ms / 2;
         let now = self.now;
         let entry = self.nodes.get_mut(&node).expect("a node");
         let live = &entry.process.as_ref().expect("it runs").raft;
         let last = entry.disk.log.last();
-        let complete = (ask.last.1, ask.last.0) >= (last.1, last.0);
-        let granted = match ask.pre {
+        let complete = (request.last.1, request.last.0) >= (last.1, last.0);
+        let granted = match request.pre {
             true => {
                 let quiet = !live.leads() && now.saturating_sub(live.heard_ms) >= min;
-                ask.term > entry.disk.term && complete && quiet
+                request.term > entry.disk.term && complete && quiet
             }
             false => {
                 let free = entry.disk.voted.is_none_or(|voted| voted == from);
-                ask.term == entry.disk.term && complete && free
+                request.term == entry.disk.term && complete && free
             }
         };
-        if granted && !ask.pre {
+        if granted && !request.pre {
             entry.disk.voted = Some(from);
         }
         let term = entry.disk.term;
-        if granted && !ask.pre {
+        if granted && !request.pre {
             self.note(Event::Voted { node, term, for_node: from });
             self.arm_election(node);
         }
-        self.send(node, from, move |world, to| world.heard_vote(to, node, ask, term, granted));
+        self.send(node, from, move |world, to| world.heard_vote(to, node, request, term, granted));
     }
 
-    fn heard_vote(&mut self, node: u64, from: u64, ask: Ask, term: u64, granted: bool) {
+    fn heard_vote(&mut self, node: u64, from: u64, request: Ask, term: u64, granted: bool) {
         if term > self.nodes[&node].disk.term {
             return self.follow(node, term, None);
         }
         let entry = self.nodes.get_mut(&node).expect("a node");
         let live = &mut entry.process.as_mut().expect("it runs").raft;
-        let current = ask.term == entry.disk.term + u64::from(ask.pre);
-        if live.role != Role::Candidate || live.pre != ask.pre || !current || !granted {
+        let current = request.term == entry.disk.term + u64::from(request.pre);
+        if live.role != Role::Candidate || live.pre != request.pre || !current || !granted {
             return;
         }
         live.votes.insert(from);
@@ -153,7 +154,7 @@ impl World {
         let entry = self.nodes.get_mut(&node).expect("a node");
         let term = entry.disk.term;
         let other = self.group.leaders.insert(term, node);
-        assert!(other.is_none_or(|other| other == node), "two leaders in term {term}: a fault of the rig");
+        assert!(other.is_none_or(|other| other == node), "two leaders in term {term}: a bug in the harness");
         let (last, _) = entry.disk.log.last();
         let live = &mut entry.process.as_mut().expect("it runs").raft;
         live.role = Role::Leader;
@@ -206,12 +207,12 @@ impl World {
         }
     }
 
-    /// Something from one member to another, to happen in the other's process.
+    /// Sends a message between members. `act` runs in the receiver's process.
     pub(super) fn send(&mut self, from: u64, to: u64, act: impl FnOnce(&mut World, u64) + Send + 'static) {
         self.send_as(Call::Member, from, to, act);
     }
 
-    /// The same from whoever leads.
+    /// Sends a message from a leader.
     pub(super) fn send_leading(
         &mut self,
         from: u64,
@@ -221,8 +222,8 @@ impl World {
         self.send_as(Call::Leading, from, to, act);
     }
 
-    /// The gate (P9): both ends are named with the incarnation that the membership binds them to; a wiped node is neither
-    /// believed nor asked under its old id.
+    /// Sends a message through the equivalent of the product's gate (P9). Both ends must have the incarnation
+    /// that the membership records, so a wiped node can neither send nor receive under its old id.
     fn send_as(
         &mut self,
         call: Call,

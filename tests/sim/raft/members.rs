@@ -1,10 +1,10 @@
-//! Membership: one voter at a time, so that any two majorities share a node.
+//! Membership changes in the model log: one voter at a time, so that any two majorities overlap.
 
 use super::Config;
 use crate::{trace::Event, world::World};
 
 impl World {
-    /// The first membership, known to all of them from the start.
+    /// Writes the initial membership to every voter's log.
     pub fn found_group(&mut self, voters: &[u64]) {
         let entry = std::sync::Arc::new(super::Entry {
             term: 1,
@@ -19,12 +19,12 @@ impl World {
         }
     }
 
-    /// Takes a voter out through the leader; whether that was begun.
+    /// Proposes removing a voter, and returns whether the proposal was made.
     pub fn remove_voter(&mut self, old: u64) -> bool {
         self.change_voters(|config| config.voters.remove(&old).is_some())
     }
 
-    /// Takes a voter in through the leader; whether that was begun. Ids are never used again.
+    /// Proposes adding a voter, and returns whether the proposal was made. Ids are never reused.
     pub fn add_voter(&mut self, new: u64) -> bool {
         let incarnation = self.nodes[&new].incarnation.clone();
         if self.group.members_ever.contains_key(&new) {

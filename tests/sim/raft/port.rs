@@ -1,4 +1,4 @@
-//! The model log as the actors of one process have it.
+//! The `Log` port over the model log.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ pub struct SimLog {
 }
 
 impl SimLog {
-    /// Of the process that runs now.
+    /// Creates the port for a node's current process.
     pub fn new(world: &World, node: u64) -> Self {
         let entry = &world.nodes[&node];
         let process = entry.process.as_ref().expect("it runs");
@@ -78,7 +78,7 @@ impl Log for SimLog {
         self.replica.leadership.subscribe()
     }
 
-    // A receiver is a channel of its own here; who only looks needs none.
+    // Overridden because each receiver costs a channel here, and a single read needs none.
     fn leads(&self) -> Leadership {
         self.replica.leadership.now()
     }
@@ -114,7 +114,7 @@ impl Log for SimLog {
             match self.sim.clock().by(deadline, answer).await {
                 Some(Ok(result)) => result,
                 Some(Err(_)) => unknown("another leader's entry took its place"),
-                None => unknown("no answer in time"),
+                None => unknown("no response in time"),
             }
         }
         .boxed()
@@ -137,7 +137,7 @@ impl Log for SimLog {
 }
 
 impl World {
-    /// How long a proposal is on its way to this node's Raft.
+    /// Returns how long a fault delays this proposal before it reaches Raft.
     fn held_up(&mut self, node: u64, command: &Command) -> Option<Duration> {
         let hold = self.nodes.get_mut(&node)?.hold.as_mut()?;
         let is_held = matches!(command.change, Change::StartRecovery(_));
@@ -175,7 +175,7 @@ impl World {
         Ok(answer)
     }
 
-    /// Asks whoever leads, as far as this node knows, for a read index; returns who was asked.
+    /// Requests a read index from the leader that this node knows, and returns that leader.
     fn ask_read(
         &mut self,
         node: u64,
