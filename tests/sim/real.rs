@@ -1,16 +1,17 @@
-//! Tier B: the product's own Raft. openraft and all of `src/raft`, from the storage trait to the gRPC service, over a disk,
-//! ways and a process of this world (`quorate::raft::ports`). Only sled, TCP and the threads are not there.
+//! Tier B: the product's own Raft. openraft and all of `src/raft`, from the storage trait to the gRPC
+//! service, run over a simulated disk, network and process (`quorate::raft::ports`). Only sled, TCP and
+//! threads are replaced.
 //!
-//! | file | stands for |
+//! | file | role |
 //! |---|---|
-//! | `platter` | the disk: what is written, what is durable, what a crash leaves |
-//! | `base` | sled, the mark's file and the syncing thread, over a platter |
+//! | `sim_disk` | the disk: what is written, what is durable, and what survives a crash |
+//! | `base` | sled, the high-water mark file and the sync thread, over that disk |
 //! | `wire`, `call`, `body` | TCP and HTTP/2 between nodes |
-//! | `boot` | the daemon: opens Raft, starts the actors, is started again when Raft has stopped |
-//! | `port` | the actors' log: the product's, watched |
-//! | `onlooker`, `words` | reads disks and answers, for the checks |
-//! | `members`, `fault` | what operators do to the group; what befalls disks and ways |
-//! | `trap` | losses of power that wait for their moment |
+//! | `boot` | the daemon: opens Raft, starts the actors, and restarts when Raft stops |
+//! | `port` | the actors' `Log` port, instrumented for the checkers |
+//! | `inspector`, `decode` | read disks and responses for the checkers |
+//! | `members`, `fault` | membership changes; disk and network faults |
+//! | `trap` | power losses triggered at critical moments |
 
 mod base;
 mod body;
@@ -42,18 +43,18 @@ pub use self::{
 };
 use super::world::{POISON, World};
 
-/// Which Raft the nodes of a run have.
+/// Which Raft implementation the nodes use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Tier {
     /// The model log (`raft`).
     #[default]
     A,
-    /// The product's.
+    /// The product's Raft.
     B,
 }
 
 impl Tier {
-    /// As it is asked for.
+    /// Returns the name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Tier::A => "a",
@@ -62,32 +63,31 @@ impl Tier {
     }
 }
 
-/// What a node keeps over a restart.
+/// A node's persistent state in tier B.
 #[derive(Default)]
 pub struct Home {
-    /// Its disk.
     pub platter: Arc<Platter>,
-    /// Members as it last knew them, with the incarnation each is bound to.
+    /// The members that the node last knew, with their incarnations.
     known: BTreeMap<u64, String>,
-    /// Newest term and index up to which it told a leader that it holds its log.
+    /// The highest term and index that the node has acknowledged to a leader.
     acknowledged: Option<(u64, u64)>,
 }
 
-/// A process' part in the group, once it is open.
+/// A process's open Raft instance.
 pub struct Member {
     /// The product's handle.
     pub raft: Raft,
     service: GrpcService,
-    /// In which its service answers.
+    /// The process in which the gRPC service runs.
     process: Option<Arc<dyn quorate::raft::ports::Process>>,
-    /// Newest index that the onlooker has seen applied here.
+    /// The highest applied index that the inspector has processed for this process.
     seen: Option<u64>,
-    /// The newest term in which it was seen to lead.
+    /// The latest term in which the node was seen as the leader.
     led: u64,
 }
 
 impl World {
-    /// Whether a node knows another as a member of that incarnation.
+    /// Returns whether `node` knows `other` as a member with that incarnation.
     pub fn admits(&self, node: u64, other: u64, incarnation: &str) -> bool {
         match (self.tier, self.nodes.get(&node)) {
             (Tier::A, Some(entry)) => {
@@ -97,7 +97,7 @@ impl World {
         }
     }
 
-    /// The members of the group as a node knows them, with the incarnation each is bound to.
+    /// Returns the members that a node knows, with their incarnations.
     pub fn known_members(&self, node: u64) -> BTreeMap<u64, String> {
         let Some(entry) = self.nodes.get(&node) else { return BTreeMap::new() };
         match (self.tier, entry.process.as_ref().and_then(|process| process.member.as_ref())) {
@@ -107,7 +107,7 @@ impl World {
         }
     }
 
-    /// Index of the last entry that a node has applied; 0 where it does not run.
+    /// Returns a node's applied index, or 0 if it is down.
     pub fn applied(&self, node: u64) -> u64 {
         let process = self.nodes.get(&node).and_then(|entry| entry.process.as_ref());
         match (self.tier, process) {
@@ -117,7 +117,7 @@ impl World {
         }
     }
 
-    /// What a node that runs has applied.
+    /// Reads the applied state of a running node.
     pub fn reads<T>(&self, node: u64, reader: impl FnOnce(&State) -> T) -> Option<T> {
         let process = self.nodes.get(&node)?.process.as_ref()?;
         match self.tier {
@@ -126,13 +126,13 @@ impl World {
         }
     }
 
-    /// Who leads in the newest term, if that node still runs and believes it.
+    /// Returns the live node that considers itself the leader in the highest term.
     pub fn leader(&self) -> Option<u64> {
         let term = |id: &u64| self.leads_in(*id);
         self.nodes.keys().filter_map(|id| Some((term(id)?, *id))).max().map(|(_, id)| id)
     }
 
-    /// The term in which a node believes that it leads.
+    /// Returns the term in which a node considers itself the leader.
     fn leads_in(&self, node: u64) -> Option<u64> {
         let entry = &self.nodes[&node];
         let process = entry.process.as_ref()?;
@@ -147,7 +147,7 @@ impl World {
 }
 
 impl Home {
-    /// The term of the vote that its disk has; 0 where there is none.
+    /// Returns the term of the stored vote, or 0 if there is none.
     pub fn term_on_disk(&self) -> u64 {
         self.platter.get(Tree::Meta, b"vote").map_or(0, |value| words::vote(&value).0)
     }

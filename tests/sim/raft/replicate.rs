@@ -1,4 +1,4 @@
-//! Replication, commitment, application, snapshots.
+//! Log replication, commit, apply and snapshots in the model log.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use crate::{
     world::{POISON, World},
 };
 
-/// Entries in one message at most.
+/// Maximum number of entries per message.
 const BATCH: usize = 64;
-/// A snapshot under way is not sent again before this, milliseconds.
+/// Minimum time before a snapshot is sent again.
 const SNAPSHOT_AGAIN_MS: u64 = 1_000;
 
 #[derive(Clone)]
@@ -25,7 +25,7 @@ struct Append {
 }
 
 impl World {
-    /// A leader's own entry; returns its index.
+    /// Appends an entry on the leader and returns its index.
     pub(super) fn append_own(&mut self, node: u64, entry: Entry) -> u64 {
         let disk = &mut self.nodes.get_mut(&node).expect("a node").disk;
         let index = disk.push(Arc::new(entry));
@@ -34,7 +34,7 @@ impl World {
         index
     }
 
-    /// Sends everybody what they lack; every message is a heartbeat too.
+    /// Sends every follower the entries it lacks. Each message also serves as a heartbeat.
     pub(super) fn broadcast(&mut self, node: u64) {
         let entry = self.nodes.get_mut(&node).expect("a node");
         let live = &mut entry.process.as_mut().expect("it runs").raft;
@@ -55,7 +55,7 @@ impl World {
         }
         let boot = process.boot;
         if self.majority_heard_since(node) + timing.election_max_ms * 5 / 2 < now {
-            // Nobody has answered for long: it leads no more, as far as it knows.
+            // The leader has had no contact with a quorum for too long, so it steps down.
             self.note(Event::StepsDown { node, term });
             return self.follow(node, term, None);
         }
@@ -63,7 +63,7 @@ impl World {
         self.process_after(node, boot, timing.heartbeat_ms, move |world| world.heartbeat(node, term));
     }
 
-    /// The time since when a majority has answered this leader.
+    /// Returns the latest time by which a majority had responded to this leader.
     pub(super) fn majority_heard_since(&self, node: u64) -> u64 {
         let entry = &self.nodes[&node];
         let live = &entry.process.as_ref().expect("it runs").raft;
@@ -100,7 +100,8 @@ impl World {
         self.send_leading(node, to, move |world, to| world.take_append(to, node, &append));
     }
 
-    /// What a leader's word does besides its content; false where it is of an old term.
+    /// Handles the term of a leader's message and resets the election timer. Returns `false` if the term is
+    /// stale.
     fn heed(&mut self, node: u64, from: u64, term: u64) -> bool {
         let now = self.now;
         let known = self.nodes[&node].disk.term;
@@ -140,7 +141,10 @@ impl World {
                         continue;
                     }
                     if index <= disk.log.last().0 {
-                        assert!(index > live.commit, "a committed entry is overwritten: a fault of the rig");
+                        assert!(
+                            index > live.commit,
+                            "a committed entry is overwritten: a bug in the harness"
+                        );
                         disk.truncate(index);
                         live.pending.retain(|at, _| *at < index);
                     }
@@ -148,7 +152,7 @@ impl World {
                 }
                 Ok(index)
             }
-            // Where it may try next.
+            // A hint for where the leader should retry.
             false => Err(disk.log.last().0.min(prev.saturating_sub(1)).max(live.commit)),
         };
         if let Ok(index) = matched {
@@ -197,9 +201,9 @@ impl World {
             true => last,
             false => live.peers.get(voter).map_or(0, |peer| peer.matched),
         };
-        let most = nth_largest(entry.disk.config().voters.keys().map(matched).collect());
-        if most > live.commit && entry.disk.log.term_at(most) == Some(entry.disk.term) {
-            live.commit = most;
+        let quorum_index = nth_largest(entry.disk.config().voters.keys().map(matched).collect());
+        if quorum_index > live.commit && entry.disk.log.term_at(quorum_index) == Some(entry.disk.term) {
+            live.commit = quorum_index;
             self.apply_ready(node);
         }
     }
@@ -254,7 +258,7 @@ impl World {
         self.compare(node, index);
     }
 
-    /// I10: the state of a node is that of the log, now and then looked at closely.
+    /// Occasionally compares a node's state with the log's (I10).
     fn compare(&mut self, node: u64, index: u64) {
         if index + 1 != self.group.next_index() || !self.rng.chance(4) {
             return;
@@ -262,7 +266,7 @@ impl World {
         self.compare_now(node);
     }
 
-    /// The same, always; where the node has applied all.
+    /// Compares a node's state with the log's, if the node has applied every committed entry.
     pub fn compare_now(&mut self, node: u64) {
         let index = self.applied(node);
         let Some(process) = self.nodes.get(&node).and_then(|n| n.process.as_ref()) else { return };
@@ -316,7 +320,7 @@ impl World {
         self.send(node, from, move |world, to| world.heard_append(to, node, term, seq, Ok(index)));
     }
 
-    /// Asks a majority whether this node still leads; its answer is a read index.
+    /// Confirms leadership with a majority and then responds with a read index.
     pub(super) fn ask_majority(&mut self, node: u64, asker: Asker) {
         let entry = self.nodes.get_mut(&node).expect("a node");
         let live = &mut entry.process.as_mut().expect("it runs").raft;
@@ -362,7 +366,7 @@ impl World {
         }
     }
 
-    /// A leader that is no member any more leads no more, once that is committed.
+    /// Makes a leader step down once its own removal is committed.
     fn retire(&mut self, node: u64) {
         let entry = &self.nodes[&node];
         let live = &entry.process.as_ref().expect("it runs").raft;
@@ -396,11 +400,11 @@ impl World {
     }
 }
 
-/// The value that a majority of them reach.
-fn nth_largest(mut of: Vec<u64>) -> u64 {
-    if of.is_empty() {
+/// Returns the highest value that a majority has reached.
+fn nth_largest(mut values: Vec<u64>) -> u64 {
+    if values.is_empty() {
         return 0;
     }
-    of.sort_unstable_by(|a, b| b.cmp(a));
-    of[of.len() / 2]
+    values.sort_unstable_by(|a, b| b.cmp(a));
+    values[values.len() / 2]
 }

@@ -1,5 +1,5 @@
-//! The product's disk ports over a platter: sled's part, the mark's file, and the thread that syncs, whose syncs take
-//! simulated time.
+//! The product's disk ports over a simulated disk: the key-value store, the high-water mark file, and the
+//! sync thread. Syncs take simulated time.
 
 use std::{
     io,
@@ -16,20 +16,16 @@ use quorate::raft::{
 use super::platter::{Platter, Trouble};
 use crate::world::{POISON, Sim, World};
 
-/// Bytes that are free on a disk with room.
+/// Free bytes on a healthy disk.
 const ROOM: u64 = 1 << 40;
 
-/// A node's directory, for one of its processes.
+/// The `Disk` port of one process.
 pub struct SimDisk {
-    /// The world.
     pub sim: Sim,
-    /// Whose.
     pub node: u64,
-    /// Its process.
     pub boot: u64,
-    /// Name of the directory.
+    /// Identifies the data directory.
     pub incarnation: String,
-    /// Where it lies.
     pub platter: Arc<Platter>,
 }
 
@@ -63,7 +59,7 @@ impl Disk for SimDisk {
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(match self.platter.room() {
             Some(Trouble::Full) => 0,
-            // Less than what a node that may lead needs, more than nothing: see `watch_room`.
+            // Not full, but less than a leader needs.
             Some(Trouble::Low) => 1 << 20,
             _ => ROOM,
         })
@@ -101,8 +97,8 @@ impl Slots for SimSlots {
         Ok(self.0.mark())
     }
 
-    fn write_at(&self, bytes: &[u8], place: u64) -> io::Result<()> {
-        self.0.write_mark(bytes, place as usize);
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.0.write_mark(bytes, offset as usize);
         Ok(())
     }
 
@@ -111,7 +107,7 @@ impl Slots for SimSlots {
     }
 }
 
-/// The syncing thread of one process: who waits, and whether a sync is under way.
+/// The sync thread of one process: the waiting jobs, and whether a sync is running.
 struct Flush {
     worker: Option<Worker>,
     waiting: Vec<Job>,
@@ -131,12 +127,12 @@ struct SimQueue {
 }
 
 impl Queue for SimQueue {
-    /// Written at once, though another sync may be under way: a process that dies leaves of that the first so much, as of
-    /// what the thread of the daemon has not come to yet.
+    /// Writes the job immediately, even during another sync. A crash keeps only a prefix of unsynced writes,
+    /// which also models jobs that the daemon's thread has not reached yet.
     fn push(&self, mut job: Job) -> Result<(), Job> {
         let idle = {
             let mut flush = self.shared.flush.lock().expect(POISON);
-            let worker = flush.worker.as_mut().expect("it is away only while it completes");
+            let worker = flush.worker.as_mut().expect("the worker is absent only while it completes jobs");
             worker.write(std::slice::from_mut(&mut job));
             flush.waiting.push(job);
             !std::mem::replace(&mut flush.busy, true)
@@ -150,12 +146,12 @@ impl Queue for SimQueue {
 }
 
 impl World {
-    /// Takes all that wait, and completes them when their sync is over.
+    /// Starts a sync for all waiting jobs, and completes them when it ends.
     fn begin_sync(&mut self, node: u64, boot: u64, shared: Arc<Shared>) {
         let jobs = std::mem::take(&mut shared.flush.lock().expect(POISON).waiting);
         shared.platter.begin_sync();
-        let most = self.nodes.get(&node).map_or(0, |entry| entry.sync_ms);
-        let took = if most == 0 { 0 } else { self.rng.range(0, most + 1) };
+        let max_ms = self.nodes.get(&node).map_or(0, |entry| entry.sync_ms);
+        let took = if max_ms == 0 { 0 } else { self.rng.range(0, max_ms + 1) };
         self.sync_began(node, boot, shared.platter.writes_vote(), took);
         self.process_after(node, boot, took, move |world| {
             let worker = shared.flush.lock().expect(POISON).worker.take();

@@ -1,5 +1,5 @@
-//! Bodies of HTTP messages, taken apart and put together again: what gRPC's own encoders and decoders made is what
-//! travels.
+//! Splits HTTP bodies into frames and reassembles them, so that the simulated network carries the bytes that
+//! gRPC really encodes.
 
 use std::{
     future::poll_fn,
@@ -20,13 +20,13 @@ use tonic::{
 pub enum Piece {
     /// Bytes.
     Data(Bytes),
-    /// What gRPC ends with.
+    /// The gRPC trailers.
     Trailers(HeaderMap),
-    /// Nothing more comes.
+    /// The end of the body.
     End,
 }
 
-/// All of a body but its end. It must not wait for anything that comes from the other side.
+/// Collects all frames of a body, without `End`. The body must not wait for anything from the other side.
 pub async fn take_apart(mut body: Body) -> Result<Vec<Piece>, Status> {
     let mut pieces = Vec::new();
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
@@ -38,25 +38,25 @@ pub async fn take_apart(mut body: Body) -> Result<Vec<Piece>, Status> {
     Ok(pieces)
 }
 
-/// A body as it arrives.
+/// A body whose frames arrive over a channel.
 pub struct Arriving {
     pieces: mpsc::UnboundedReceiver<Piece>,
     ended: bool,
 }
 
 impl Arriving {
-    /// A body, and where its pieces go.
+    /// Returns a sender for frames, and the body that yields them.
     pub fn begun() -> (mpsc::UnboundedSender<Piece>, Body) {
-        let (tell, pieces) = mpsc::unbounded_channel();
-        (tell, Body::new(Arriving { pieces, ended: false }))
+        let (sender, pieces) = mpsc::unbounded_channel();
+        (sender, Body::new(Arriving { pieces, ended: false }))
     }
 
-    /// A body that is there.
+    /// Returns a complete body made of these frames.
     pub fn whole(pieces: Vec<Piece>) -> Body {
-        let (tell, body) = Arriving::begun();
+        let (sender, body) = Arriving::begun();
         for piece in pieces.into_iter().chain([Piece::End]) {
-            // The receiving end is right here.
-            let _ = tell.send(piece);
+            // This cannot fail, because `body` holds the receiver.
+            let _ = sender.send(piece);
         }
         body
     }

@@ -1,5 +1,5 @@
-//! The daemon of a node: opens Raft over the world's ports, starts the actors over it, watches it; and is started again,
-//! as by a supervisor, when Raft could not be opened or has stopped.
+//! A node's daemon in tier B. It opens Raft over the simulated ports, starts the actors and watches Raft. As
+//! under a supervisor, it is restarted if Raft fails to open or stops.
 
 use std::{
     sync::{Arc, Mutex},
@@ -29,10 +29,10 @@ use crate::{
 
 /// Name of the group.
 const GROUP: &str = "sim";
-/// A supervisor's pause before it starts a daemon again, milliseconds.
+/// The supervisor's delay before it restarts a daemon.
 const AGAIN_MS: u64 = 1_000;
 
-/// A process as Raft has it.
+/// The `Process` port.
 struct SimProcess {
     tasks: Arc<Tasks>,
     rng: Mutex<Rng>,
@@ -48,7 +48,7 @@ impl ports::Process for SimProcess {
     }
 }
 
-/// The life of a daemon, until its process ends.
+/// Runs a daemon until its process ends.
 pub async fn begin(sim: Sim, node: u64, boot: u64, host: Arc<dyn Host>) {
     let (options, ports) = sim.with(|world| world.raft_of(node, boot));
     let (answer_within, process) = (options.profile.answer_timeout(), ports.process.clone());
@@ -105,7 +105,7 @@ fn watch_leader(sim: Sim, node: u64, raft: Raft) -> BoxFuture<'static, ()> {
 impl World {
     fn raft_of(&self, node: u64, boot: u64) -> (Options, ports::Ports) {
         let entry = &self.nodes[&node];
-        let process = entry.process.as_ref().expect("it begins");
+        let process = entry.process.as_ref().expect("the process is starting");
         let mut options = Options::new(node, GROUP, format!("/node{node}"));
         options.profile = if self.group.timing.is_lan() { Profile::Lan } else { Profile::Wan };
         options.node_addr = format!("node{node}:1");
@@ -143,11 +143,11 @@ impl World {
         if !self.lives(node, boot) {
             return;
         }
-        self.tell_of(format!("node {node} does not open: {error}"));
+        self.tell_of(format!("node {node} cannot open its store: {error}"));
         let troubled = self.nodes[&node].home.platter.troubled().is_some();
         match error {
             OpenError::DiskFull { .. } => self.counts.reach("node refused to open: no room"),
-            // Its first sync fails.
+            // The first sync failed.
             OpenError::Unwritable { .. } | OpenError::Start { .. } if troubled => {}
             other => {
                 self.broken("P9 it opens after any crash", format!("node {node}: {other}"));
@@ -165,9 +165,10 @@ impl World {
         self.tell_of(format!("node {node}: raft stopped: {why}"));
         match self.nodes[&node].home.platter.troubled() {
             _ if why.contains("panicked") && alone::only_in_debug_builds() => {
-                self.tell_of("so do debug builds only")
+                self.tell_of("this panic occurs only in debug builds")
             }
-            // A store whose sync has failed takes no more, and tells the next one who writes: the disk may be well again by then.
+            // After a failed sync the store rejects the next write with that error, even if the disk has
+            // recovered by then.
             None if why.contains("the simulated disk") => self.counts.reach("node stopped by a failing disk"),
             None => self.broken("Raft stops for its disk only", format!("node {node}: {why}")),
             Some(super::platter::Trouble::Full) => self.counts.reach("node stopped by a full disk"),
@@ -183,7 +184,7 @@ impl World {
         });
     }
 
-    /// A promise that no event shows was not kept. Said once, however often it is seen.
+    /// Records a violation that no event shows, once however often it is seen.
     pub(super) fn broken(&mut self, check: &'static str, what: String) {
         if self.violations.iter().any(|known| known.check == check && known.what == what) {
             return;

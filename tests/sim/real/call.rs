@@ -1,4 +1,5 @@
-//! Calls between nodes: carried over a connection to the product's service in the other process, and its answer back.
+//! RPCs between nodes. A request travels over a simulated connection to the product's gRPC service in the
+//! other process.
 
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
@@ -26,23 +27,20 @@ use crate::world::{Sim, World};
 type Head = http::response::Parts;
 type Answered = Result<(Head, Vec<Piece>), String>;
 
-/// The ways from one process.
+/// The `Net` port of one process.
 #[derive(Clone)]
 pub struct SimNet {
-    /// The world.
     pub sim: Sim,
-    /// Whose.
     pub node: u64,
-    /// Its process.
     pub boot: u64,
-    /// How long a dial may take.
+    /// Connect timeout.
     pub dial_within: Duration,
 }
 
 impl Net for SimNet {
     fn dial_lazily(&self, _node_id: u64, address: &str) -> Result<Line, String> {
         let to = address.strip_prefix("node").and_then(|rest| rest.split(':').next()?.parse().ok());
-        let to = to.ok_or_else(|| format!("nobody has the address {address:?}"))?;
+        let to = to.ok_or_else(|| format!("no node has the address {address:?}"))?;
         Ok(Line::Other(Arc::new(SimLine { net: self.clone(), to, conn: Arc::default() })))
     }
 }
@@ -66,8 +64,8 @@ impl SimLine {
         let (head, body) = call.into_parts();
         let pieces = take_apart(body).await?;
         let conn = self.connected().await.map_err(Status::unavailable)?;
-        let (tell, answer) = oneshot::channel();
-        let no = self.net.sim.with(|world| world.begin_call(conn, head, pieces, tell));
+        let (reply, answer) = oneshot::channel();
+        let no = self.net.sim.with(|world| world.begin_call(conn, head, pieces, reply));
         let mut guard = Guard { sim: self.net.sim.clone(), call: Some(no) };
         let (head, pieces) = match answer.await {
             Ok(Ok(answer)) => answer,
@@ -78,7 +76,7 @@ impl SimLine {
         Ok(http::Response::from_parts(head, Arriving::whole(pieces)))
     }
 
-    /// The connection that is open, or a new one.
+    /// Returns the open connection, connecting first if necessary.
     async fn connected(&self) -> Result<ConnNo, String> {
         let mut known = self.conn.lock().await;
         let SimNet { sim, node, boot, dial_within } = &self.net;
@@ -86,18 +84,18 @@ impl SimLine {
             return Ok(conn);
         }
         *known = None;
-        let (tell, answer) = oneshot::channel();
-        sim.with(|world| world.dial_node((*node, *boot), self.to, tell));
+        let (reply, answer) = oneshot::channel();
+        sim.with(|world| world.dial_node((*node, *boot), self.to, reply));
         let conn = match timeout(*dial_within, answer).await {
             Ok(Ok(end)) => end?,
-            _ => return Err("the dial was not answered in time".to_owned()),
+            _ => return Err("connecting timed out".to_owned()),
         };
         *known = Some(conn);
         Ok(conn)
     }
 }
 
-/// Gives a call up that nobody waits for any more.
+/// Cancels a call when its caller stops waiting.
 struct Guard {
     sim: Sim,
     call: Option<u64>,
@@ -111,13 +109,13 @@ impl Drop for Guard {
     }
 }
 
-/// A call that has no answer yet.
+/// A pending call.
 struct Call {
     conn: ConnNo,
     tell: oneshot::Sender<Answered>,
-    /// The rest of its body goes there, once its head has come.
+    /// Receives the rest of the request body, once the headers have arrived.
     body: Option<mpsc::UnboundedSender<Piece>>,
-    /// Told: its handler ends.
+    /// Cancels the call's handler.
     handler: Option<oneshot::Sender<()>>,
 }
 
@@ -139,7 +137,7 @@ impl World {
         self.calls.next += 1;
         let no = self.calls.next;
         if !self.conn_open(conn) {
-            // Whoever waits hears it at once.
+            // Dropping the sender fails the call immediately.
             drop(tell);
             return no;
         }
@@ -147,7 +145,7 @@ impl World {
         let mut pieces = pieces.into_iter();
         let first = pieces.next();
         let rest: Vec<Piece> = pieces.chain([Piece::End]).collect();
-        // What is short travels as one; a stream in pieces, each by itself.
+        // A short body travels in one packet, and a stream in one packet per frame.
         let (together, apart) = if rest.len() == 1 { (rest, Vec::new()) } else { (Vec::new(), rest) };
         let together: Vec<Piece> = first.into_iter().chain(together).collect();
         self.send_over(conn, Way::There, move |world| world.handle(no, head, together));
@@ -157,24 +155,24 @@ impl World {
         no
     }
 
-    /// A call has come to a node: the product's service is to answer it.
+    /// Passes a call that has arrived at a node to the product's service.
     fn handle(&mut self, no: u64, head: http::request::Parts, pieces: Vec<Piece>) {
-        // Given up, or its connection is.
+        // The call was cancelled, or its connection was closed.
         let Some(call) = self.calls.calls.get_mut(&no) else { return };
         let conn = call.conn;
-        let (tell, body) = Arriving::begun();
+        let (body_sender, body) = Arriving::begun();
         for piece in &pieces {
-            let _ = tell.send(piece.clone());
+            let _ = body_sender.send(piece.clone());
         }
         let (handler, gone) = oneshot::channel();
-        call.body = Some(tell);
+        call.body = Some(body_sender);
         call.handler = Some(handler);
         let Some((node, _)) = self.receiver(conn, Way::There) else { return };
         let Some(process) = self.process(node) else { return };
         let Some(member) = &process.member else { return };
         let (mut service, its_process) = (member.service.clone(), member.process.clone());
         let (path, sim) = (head.uri.path().to_owned(), self.handle.clone());
-        let asked = pieces.first().cloned();
+        let request = pieces.first().cloned();
         let work = async move {
             let answered = within(its_process, service.call(http::Request::from_parts(head, body))).await;
             let (head, body) = match answered {
@@ -183,7 +181,7 @@ impl World {
             };
             let Ok(pieces) = take_apart(body).await else { return };
             sim.with(|world| {
-                world.overhear(node, &path, asked.as_ref(), &pieces);
+                world.overhear(node, &path, request.as_ref(), &pieces);
                 world.answer(no, conn, head, pieces);
             });
         };
@@ -200,7 +198,7 @@ impl World {
 
     fn pass_on(&mut self, no: u64, piece: Piece) {
         if let Some(body) = self.calls.calls.get(&no).and_then(|call| call.body.as_ref()) {
-            // Its handler may have ended.
+            // The handler may have ended.
             let _ = body.send(piece);
         }
     }
@@ -213,7 +211,7 @@ impl World {
         });
     }
 
-    /// The caller waits no more: its handler ends when it hears so.
+    /// Cancels a call. Its handler stops when the cancellation arrives.
     fn cancel_call(&mut self, no: u64) {
         if let Some(call) = self.calls.calls.remove(&no)
             && let Some(handler) = call.handler
@@ -224,7 +222,7 @@ impl World {
         }
     }
 
-    /// A connection is over: its callers hear so. Handlers on the other side hear nothing of it.
+    /// Fails the calls of a closed connection. Their handlers on the other side are not notified.
     pub(super) fn calls_lost(&mut self, conn: ConnNo) {
         let lost: Vec<Call> =
             self.calls.calls.extract_if(.., |_, call| call.conn == conn).map(|(_, call)| call).collect();
@@ -234,9 +232,9 @@ impl World {
     }
 }
 
-/// Returns when it was said, never when nobody is left to say it.
-async fn told(word: oneshot::Receiver<()>) {
-    if word.await.is_err() {
+/// Completes when the signal is sent. Never completes if the sender is dropped.
+async fn told(signal: oneshot::Receiver<()>) {
+    if signal.await.is_err() {
         pending::<()>().await;
     }
 }

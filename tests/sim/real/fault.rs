@@ -1,4 +1,4 @@
-//! Faults of Raft itself: what befalls a node's disk, the ways between nodes, and what operators do to the group.
+//! Faults in tier B: disk faults, partitions between nodes, and membership changes.
 
 use super::{
     platter::{Crash, Trouble},
@@ -10,48 +10,48 @@ use crate::{
     world::World,
 };
 
-/// One harm, or one wish of an operator.
+/// A fault, or an operator's change to the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftFault {
     /// The node's machine loses its power; it starts again at the end.
     PowerOff(WhoNode),
-    /// Its machine loses its power in the middle of its next sync.
+    /// The node's machine loses power during its next sync.
     PowerOffInSync(WhoNode),
-    /// An election is called, and the machine of the first node that writes its vote down loses its power meanwhile.
+    /// An election is triggered, and the first node to sync its vote loses power during that sync.
     PowerOffInVote(WhoNode),
-    /// Its process is killed in the middle of its next sync and started again at once; once it has
-    /// acknowledged so many appends, its machine loses its power.
+    /// The node is killed during its next sync and restarted at once. It loses power after acknowledging this
+    /// many appends.
     KillThenPowerOff(WhoNode, u64),
     /// All machines of the group lose their power at once.
     PowerOffAll,
-    /// Its disk's syncs fail: the process stops, and again whenever it is started.
+    /// The node's syncs fail, so it stops, and stops again after every restart.
     DiskErrors(WhoNode),
-    /// Its disk is full.
+    /// The node's disk is full.
     DiskFull(WhoNode),
-    /// Its disk is nearly full: it should lead no more.
+    /// The node's disk is nearly full, so it should give up leadership.
     DiskLow(WhoNode),
     /// Two nodes do not reach each other; others reach both.
     CutBoth(WhoNode, WhoNode),
-    /// Nobody but this one reaches the leader.
+    /// Only this node can reach the leader.
     Bridge(WhoNode),
-    /// One hears the others and is not heard.
+    /// The node can receive but not send.
     Mute(WhoNode),
-    /// One is heard and hears nobody.
+    /// The node can send but not receive.
     Deaf(WhoNode),
-    /// The leader's office is handed over.
+    /// Leadership is transferred to the node.
     HandOver(WhoNode),
-    /// A node is added that only follows; it leaves at the end.
+    /// A learner is added, and removed at the end.
     AddLearner,
-    /// A node is added with a vote; it leaves at the end.
+    /// A voter is added, and removed at the end.
     AddVoter,
-    /// A node is taken out at once and another put in its place.
+    /// The node is replaced by a new one.
     Replace(WhoNode),
     /// A node loses its directory and comes back under its old id; at the end it is replaced under a new one.
     Wipe(WhoNode),
 }
 
 impl World {
-    /// Does it; `None` where it meets nothing.
+    /// Injects a fault. Returns `None` if it has no target.
     pub fn do_harm_to_raft(&mut self, fault: RaftFault) -> Option<Undo> {
         use RaftFault::{
             AddLearner, AddVoter, Bridge, CutBoth, Deaf, DiskErrors, DiskFull, DiskLow, HandOver,
@@ -125,7 +125,7 @@ impl World {
 
     fn cut_nodes(&mut self, fault: RaftFault) -> Option<Undo> {
         let one = |id: u64| Select::One(End::Node(id));
-        let ways = match fault {
+        let links = match fault {
             RaftFault::CutBoth(a, b) => {
                 let (a, b) = (self.who_node(a)?, self.who_node(b)?);
                 vec![(one(a), one(b)), (one(b), one(a))]
@@ -139,10 +139,10 @@ impl World {
             RaftFault::Deaf(who) => vec![(Select::Nodes, one(self.who_node(who)?))],
             other => unreachable!("{other:?} cuts nothing"),
         };
-        Some(self.cut(ways))
+        Some(self.cut(links))
     }
 
-    /// A node is taken in for the time of the fault.
+    /// Adds a node for the duration of the fault.
     fn visit(&mut self, vote: bool) -> Option<Undo> {
         let beside = self.leader()?;
         self.begin_change().then_some(())?;

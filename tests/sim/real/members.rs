@@ -1,5 +1,6 @@
-//! What operators do to the group itself: make it, take nodes in and out, put one in another's place, hand the leader's
-//! office over. Each asks the product on the node that leads, as `quorate nodes` does, until it is done.
+//! Operators' changes to the group in tier B: initializing it, adding, removing and replacing nodes, and
+//! transferring leadership. Like `quorate nodes`, they call the product on the leader. Membership changes are
+//! retried until they succeed.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -13,7 +14,6 @@ use crate::{
     world::{Sim, World},
 };
 
-/// Pause between two attempts.
 const AGAIN: Duration = Duration::from_millis(300);
 /// Attempts before an operator gives up.
 const TRIES: u32 = 300;
@@ -21,17 +21,17 @@ const TRIES: u32 = 300;
 /// Operators' changes of the group.
 #[derive(Default)]
 pub struct Members {
-    /// One at a time.
+    /// Whether a change is in progress. Only one runs at a time.
     busy: bool,
-    /// The newest id: none is used twice, not even a learner's.
+    /// The highest node id so far. Ids are never reused, not even a learner's.
     newest: u64,
 }
 
-/// A change that an operator wants.
+/// One attempt at a membership change.
 type Wish = Box<dyn for<'a> Fn(&'a Raft) -> BoxFuture<'a, Result<(), ChangeError>> + Send + Sync>;
 
 impl World {
-    /// The first membership: `quorate init` on the first node, as soon as all of them run.
+    /// Runs the equivalent of `quorate init` on the first node as soon as all nodes are up.
     pub fn make_group(&mut self) {
         let sim = self.handle.clone();
         tokio::spawn(async move {
@@ -41,9 +41,9 @@ impl World {
                 let Some((first, members)) = all else { continue };
                 match first.init(members).await {
                     Ok(()) => return,
-                    // A fault came first, and nothing was changed: a person tries again.
+                    // A fault made a node unreachable and nothing was changed, so the operator retries.
                     Err(error) if error.to_string().contains("does not answer") => {}
-                    Err(error) => panic!("the group cannot be made: {error}"),
+                    Err(error) => panic!("cannot initialize the group: {error}"),
                 }
             }
         });
@@ -57,12 +57,12 @@ impl World {
         Some((all.into_iter().next()?, members))
     }
 
-    /// One change of the group at a time: whether this one may begin.
+    /// Reserves the right to change the membership. Returns `false` if another change is in progress.
     pub(super) fn begin_change(&mut self) -> bool {
         !std::mem::replace(&mut self.members.busy, true)
     }
 
-    /// Another node, which belongs to nothing yet and stands where `beside` does.
+    /// Starts a node that is not yet a member, in the same datacenter as `beside`.
     pub(super) fn new_node(&mut self, beside: u64) -> u64 {
         let newest = self.nodes.keys().max().copied().unwrap_or_default().max(self.members.newest);
         self.members.newest = newest + 1;
@@ -75,11 +75,11 @@ impl World {
         new
     }
 
-    /// Puts a new node in the place of `old`, which leaves for good.
+    /// Replaces `old` with a new node.
     pub(super) fn replace(&mut self, old: u64) {
         let new = self.new_node(old);
         let info = self.info(new);
-        let wish: Wish = Box::new(move |raft| {
+        let change: Wish = Box::new(move |raft| {
             let info = info.clone();
             Box::pin(async move {
                 let members = settled(raft).await?;
@@ -90,7 +90,7 @@ impl World {
                 }
             })
         });
-        self.ask_leader(format!("replace node {old} by {new}"), wish, move |world, done| {
+        self.ask_leader(format!("replace node {old} by {new}"), change, move |world, done| {
             if done {
                 world.counts.reach("node replaced");
                 world.retire_node(old);
@@ -99,10 +99,10 @@ impl World {
         });
     }
 
-    /// Takes a new node in, as a learner or with a vote.
+    /// Adds a new node as a learner or a voter.
     pub(super) fn take_in(&mut self, new: u64, vote: bool) {
         let info = self.info(new);
-        let wish: Wish = Box::new(move |raft| {
+        let change: Wish = Box::new(move |raft| {
             let info = info.clone();
             Box::pin(async move {
                 let members = settled(raft).await?;
@@ -115,16 +115,16 @@ impl World {
                 }
             })
         });
-        self.ask_leader(format!("take node {new} in (with a vote: {vote})"), wish, move |world, done| {
+        self.ask_leader(format!("add node {new} (voter: {vote})"), change, move |world, done| {
             if done {
                 world.counts.reach(if vote { "voter added" } else { "learner added" });
             }
         });
     }
 
-    /// Takes a node out again; it leaves for good.
+    /// Removes a node permanently.
     pub(super) fn take_out(&mut self, node: u64) {
-        let wish: Wish = Box::new(move |raft| {
+        let change: Wish = Box::new(move |raft| {
             Box::pin(async move {
                 match settled(raft).await?.nodes.contains_key(&node) {
                     true => raft.remove(node).await,
@@ -132,7 +132,7 @@ impl World {
                 }
             })
         });
-        self.ask_leader(format!("take node {node} out"), wish, move |world, done| {
+        self.ask_leader(format!("remove node {node}"), change, move |world, done| {
             if done {
                 world.counts.reach("node removed");
                 world.retire_node(node);
@@ -141,7 +141,7 @@ impl World {
         });
     }
 
-    /// Hands the leader's office over.
+    /// Starts a leadership transfer, and returns whether it was started.
     pub(super) fn hand_over(&mut self, to: u64) -> bool {
         let Some(leader) = self.leader().filter(|leader| *leader != to) else { return false };
         let Some((tasks, raft)) = self.raft_of_leader(leader) else { return false };
@@ -153,7 +153,7 @@ impl World {
                     Ok(()) => world.counts.reach("leader's office handed over"),
                     Err(_) => world.counts.reach("hand-over that did not come about"),
                 }
-                world.tell_of(format!("the leader's office is handed to node {to}: {end:?}"));
+                world.tell_of(format!("leadership transfer to node {to}: {end:?}"));
             });
         });
         true
@@ -178,22 +178,22 @@ impl World {
         self.nodes.remove(&node);
     }
 
-    /// Asks whoever leads, again and again; then `after` hears whether it was done.
+    /// Retries a change on the current leader, and then calls `after` with whether it succeeded.
     fn ask_leader(
         &mut self,
         what: String,
-        wish: Wish,
+        change: Wish,
         after: impl FnOnce(&mut World, bool) + Send + 'static,
     ) {
         let sim = self.handle.clone();
         tokio::spawn(async move {
-            let done = insist(&sim, &what, wish).await;
+            let done = insist(&sim, &what, change).await;
             sim.try_with(|world| after(world, done));
         });
     }
 }
 
-/// The members, once no change of them is half done or may still be lost.
+/// Returns the membership if it is committed and no change is in progress.
 async fn settled(raft: &Raft) -> Result<Membership, ChangeError> {
     let members = raft.membership();
     raft.read_barrier().await.map_err(|_| ChangeError::NoQuorum)?;
@@ -203,12 +203,12 @@ async fn settled(raft: &Raft) -> Result<Membership, ChangeError> {
     }
 }
 
-/// The node was killed while it was asked.
+/// Returns the error for a request whose node was killed.
 fn lost() -> Result<(), ChangeError> {
     Err(ChangeError::Unknown { what: "the connection was lost".to_owned() })
 }
 
-async fn insist(sim: &Sim, what: &str, wish: Wish) -> bool {
+async fn insist(sim: &Sim, what: &str, change: Wish) -> bool {
     for _ in 0..TRIES {
         tokio::time::sleep(AGAIN).await;
         let leader = sim.try_with(|world| {
@@ -217,7 +217,7 @@ async fn insist(sim: &Sim, what: &str, wish: Wish) -> bool {
         });
         let Some(leader) = leader else { return false };
         let Some((tasks, raft)) = leader else { continue };
-        match tasks.serve(wish(&raft)).await.unwrap_or_else(lost) {
+        match tasks.serve(change(&raft)).await.unwrap_or_else(lost) {
             Ok(()) => {
                 sim.try_with(|world| world.tell_of(format!("operator: {what}: done")));
                 return true;

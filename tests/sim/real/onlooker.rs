@@ -1,5 +1,5 @@
-//! What an onlooker sees of the product's Raft without asking it: the entries on its disks as they are applied, the
-//! votes it answers with, who leads.
+//! Inspects the product's Raft from outside: the entries on each disk as they are applied, the votes and
+//! acknowledgements that nodes send, and leadership.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -12,22 +12,22 @@ use super::{
 };
 use crate::{raft::Entry, trace::Event, world::World};
 
-/// The call by which a vote is asked for.
+/// Path of the vote RPC.
 const VOTE: &str = "/quorate.raft.v1.Raft/Vote";
-/// The call that carries entries.
+/// Path of the AppendEntries RPC.
 const APPEND: &str = "/quorate.raft.v1.Raft/Append";
-/// Key of a snapshot's head.
+/// Key of the snapshot header.
 const HEAD: &[u8] = b"h";
 
 impl World {
-    /// A node has applied everything up to `index`.
+    /// Handles a node having applied everything up to `index`.
     pub(super) fn seen_applied(&mut self, node: u64, boot: u64, index: u64) {
         if self.lives(node, boot) {
             self.catch_up_to(node, index);
         }
     }
 
-    /// Looks at what a node has applied by now.
+    /// Inspects the entries that a node has applied since the last inspection.
     pub(super) fn catch_up(&mut self, node: u64) {
         self.catch_up_to(node, self.applied(node));
     }
@@ -42,7 +42,7 @@ impl World {
         let mut by_snapshot = false;
         for at in from..=index {
             match self.entry_on_disk(node, at) {
-                // Its own entries may still lie under a snapshot that it was given; none of them was applied.
+                // Stale entries may remain in the log below an installed snapshot. They were never applied.
                 Some(entry) if self.overlaid(node, at, &entry) => by_snapshot = true,
                 Some(entry) => self.note_applied(node, at, entry),
                 None if at < self.group.next_index() => by_snapshot = true,
@@ -50,12 +50,15 @@ impl World {
                     Some(entry) => self.note_applied(node, at, entry),
                     None => self.broken(
                         "state machine safety",
-                        format!("node {node} has applied index {at}, which nobody has seen"),
+                        format!(
+                            "node {node} has applied index {at}, which is on neither its own disk \
+                             nor a majority's"
+                        ),
                     ),
                 },
             }
         }
-        // After a restart it begins with its own.
+        // After a restart, a node starts from its own snapshot.
         if by_snapshot && from > 0 {
             self.note(Event::SnapshotInstalled { node, index });
         }
@@ -65,7 +68,7 @@ impl World {
         }
     }
 
-    /// An entry was applied by a node: by the first that does so, it is known to be committed.
+    /// Records an applied entry as committed, or checks it against the one already recorded.
     fn note_applied(&mut self, node: u64, index: u64, entry: Entry) {
         match self.group.entry(index) {
             Some(known) if **known == entry => {}
@@ -80,7 +83,7 @@ impl World {
         }
     }
 
-    /// A node that was opened holds no other entry where it knows that one is committed.
+    /// Checks that a restarted node's applied entries match the committed log.
     pub(super) fn compare_disk(&mut self, node: u64) {
         for index in 0..self.group.next_index().min(self.applied(node) + 1) {
             if let Some(entry) = self.entry_on_disk(node, index)
@@ -91,21 +94,22 @@ impl World {
         }
     }
 
-    /// Whether another entry than this one was committed, and the node has that one in its snapshot.
+    /// Returns whether this entry differs from the committed one and is covered by the node's snapshot.
     fn overlaid(&self, node: u64, index: u64, entry: &Entry) -> bool {
         let other = self.group.entry(index).is_some_and(|known| **known != *entry);
         let head = self.nodes.get(&node).and_then(|entry| entry.home.platter.get(Tree::Snap, HEAD));
         other && in_snapshot(head) >= Some(index)
     }
 
-    /// A leader whose own disk is slow or full applies from memory what a majority holds without it.
+    /// Returns the entry that a majority of the other disks have. A leader with a slow or full disk applies
+    /// it from memory.
     fn entry_of_majority(&self, node: u64, index: u64) -> Option<Entry> {
         let voters = &self.group.state.voters;
         let held: Vec<Entry> =
             voters.keys().filter(|id| **id != node).filter_map(|id| self.entry_on_disk(*id, index)).collect();
-        let is_of_most =
+        let is_on_majority =
             |entry: &Entry| held.iter().filter(|other| *other == entry).count() > voters.len() / 2;
-        let at = held.iter().position(is_of_most)?;
+        let at = held.iter().position(is_on_majority)?;
         held.into_iter().nth(at)
     }
 
@@ -114,7 +118,7 @@ impl World {
         let (from, to) = (index.to_be_bytes().to_vec(), (index + 1).to_be_bytes().to_vec());
         let mut pairs = platter.range(Tree::Log, Bound::Included(from), Bound::Excluded(to)).into_iter();
         let (key, value) = pairs.next()?;
-        // Parts that no head counts mean nothing.
+        // Parts without a header are not an entry.
         (key.len() == size_of::<u64>()).then_some(())?;
         let parts: Vec<Vec<u8>> = pairs.map(|(_, value)| value).collect();
         Some(words::entry(index, &value, &parts))
@@ -127,29 +131,31 @@ impl World {
         }
     }
 
-    /// A node says who leads.
+    /// Handles a change in a node's view of the leadership.
     pub(super) fn seen_leader(&mut self, node: u64, now: Leadership) {
         let Some(member) = self.process(node).and_then(|process| process.member.as_mut()) else { return };
         if !now.is_leader || now.term <= member.led {
             return;
         }
         member.led = now.term;
-        // Its own vote is one of the majority's.
+        // A leader has voted for itself.
         self.note_vote(node, now.term, node);
         self.note(Event::Leads { node, term: now.term });
     }
 
-    /// A node's answer leaves it.
-    pub(super) fn overhear(&mut self, node: u64, path: &str, asked: Option<&Piece>, answer: &[Piece]) {
-        let (Some(Piece::Data(asked)), Some(Piece::Data(answer))) = (asked, answer.first()) else { return };
+    /// Inspects a response as a node sends it.
+    pub(super) fn overhear(&mut self, node: u64, path: &str, request: Option<&Piece>, response: &[Piece]) {
+        let (Some(Piece::Data(request)), Some(Piece::Data(response))) = (request, response.first()) else {
+            return;
+        };
         match path {
             VOTE => {
-                if let Some((term, for_node)) = words::granted(answer) {
+                if let Some((term, for_node)) = words::granted(response) {
                     self.note_vote(node, term, for_node);
                 }
             }
             APPEND => {
-                if let Some(last) = words::acknowledged(asked, answer) {
+                if let Some(last) = words::acknowledged(request, response) {
                     self.note_acknowledged(node, last);
                 }
             }
@@ -157,10 +163,10 @@ impl World {
         }
     }
 
-    /// A node tells a leader that it has the log up to there.
+    /// Checks that an entry is durable when a node acknowledges it.
     fn note_acknowledged(&mut self, node: u64, last: (u64, u64)) {
         let Some(entry) = self.nodes.get_mut(&node) else { return };
-        // A heartbeat may ask for less than what it has acknowledged already.
+        // A heartbeat may refer to an index below the one already acknowledged.
         entry.home.acknowledged = entry.home.acknowledged.max(Some(last));
         if !self.holds_for_good(node, last) {
             let what = format!(
@@ -172,15 +178,16 @@ impl World {
         self.append_acknowledged(node);
     }
 
-    /// A node's process is gone: its disk loses what was not durable. What it had told a leader that it holds, and had
-    /// not given up since, it must hold on to.
+    /// Discards a crashed node's unsynced writes, and checks that it keeps every acknowledged entry that it
+    /// still had.
     pub fn crash_disk(&mut self, node: u64, how: Crash) {
         let promised = self.nodes[&node].home.acknowledged.filter(|last| self.holds(node, *last));
         let entry = self.nodes.get_mut(&node).expect("a node of the run");
         let lost = entry.home.platter.crash(how, &mut self.rng);
         if let Some((term, index)) = promised.filter(|last| !self.holds(node, *last)) {
-            let what =
-                format!("node {node} had acknowledged log index {index} of term {term}, and a crash took it");
+            let what = format!(
+                "node {node} had acknowledged log index {index} of term {term}, and lost it in a crash"
+            );
             self.broken("P9 what was acknowledged survives a crash", what);
         }
         if lost.vote {
@@ -197,14 +204,14 @@ impl World {
         }
     }
 
-    /// Whether a node's disk has the log up to there, in its entries or in its snapshot.
+    /// Returns whether a node's disk has the entry, in its log or in its snapshot.
     fn holds(&self, node: u64, (term, index): (u64, u64)) -> bool {
         let platter = &self.nodes[&node].home.platter;
         in_snapshot(platter.get(Tree::Snap, HEAD)) >= Some(index)
             || self.entry_on_disk(node, index).is_some_and(|entry| entry.term == term)
     }
 
-    /// Whether it would still have that after a loss of power.
+    /// Returns whether the entry would survive a power loss.
     fn holds_for_good(&self, node: u64, last: (u64, u64)) -> bool {
         let platter = &self.nodes[&node].home.platter;
         let key = last.1.to_be_bytes();
@@ -215,7 +222,7 @@ impl World {
     fn note_vote(&mut self, node: u64, term: u64, for_node: u64) {
         let Some(entry) = self.nodes.get(&node) else { return };
         let vote = entry.home.platter.durable(Tree::Meta, b"vote").map(|value| words::vote(&value));
-        // Who follows a leader of that term gives no other vote in it.
+        // A node that follows the term's leader grants no other vote in that term.
         let keeps = |(on_record, to, leads): (u64, Option<u64>, bool)| {
             on_record > term || on_record == term && (leads || to == Some(for_node))
         };
@@ -225,7 +232,7 @@ impl World {
         }
         let incarnation = self.nodes.get(&node).map(|entry| entry.incarnation.to_string());
         let bound = self.group.members_ever.get(&node);
-        // Before the group is made known to the onlooker nobody is bound.
+        // No incarnations are recorded before the first membership is committed.
         if let (Some(mine), Some(bound)) = (&incarnation, bound)
             && mine != bound
         {
