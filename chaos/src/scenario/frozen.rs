@@ -165,8 +165,9 @@ fn none_sent(stage: &Stage<'_>) -> Result<bool> {
 /// Returns whether the logs show at least one fence attempt by a recovery, and all attempts were refused
 /// before being sent.
 fn all_refused(logs: &str) -> bool {
-    let of_driver = logs.lines().filter(|line| line.contains("server::driver: fence "));
-    let ends: Vec<&str> = of_driver.filter_map(|line| line.split_once(" end=")).map(|(_, end)| end).collect();
+    // Pending fences log a similar message; only the promotion's driver sends the fences of a recovery.
+    let attempts = logs.lines().filter(|line| line.contains("driver::promotion: fence "));
+    let ends: Vec<&str> = attempts.filter_map(|line| line.split_once(" end=")).map(|(_, end)| end).collect();
     !ends.is_empty() && ends.iter().all(|end| end.starts_with("refused"))
 }
 
@@ -194,12 +195,17 @@ mod tests {
 
     #[test]
     fn all_refused_is_false_if_any_fence_was_sent() {
-        let said =
-            |end: &str| format!("INFO quorate::server::driver: fence node=1 step=fence on h:1 end={end}\n");
-        let refused = said("refused: no session to h:1: no greeting within 999 ms");
+        let log_line = |end: &str| {
+            format!(
+                "INFO quorate::daemon::driver::promotion: fence attempt on the old primary finished node=1 step=fence on h:1 end={end}\n"
+            )
+        };
+        let refused = log_line("refused: cannot connect to h:1: no greeting within 999 ms");
         assert!(all_refused(&refused.repeat(3)));
-        assert!(!all_refused(&(refused.clone() + &said("unknown: no answer"))));
-        assert!(!all_refused(&(refused + &said("done"))));
-        assert!(!all_refused("INFO quorate::server::driver: recovery recovery=28 from=New to=Revoke"));
+        assert!(!all_refused(&(refused.clone() + &log_line("unknown: no answer"))));
+        assert!(!all_refused(&(refused + &log_line("done"))));
+        assert!(!all_refused(
+            "INFO quorate::daemon::driver::promotion: recovery recovery=28 from=New to=Revoke"
+        ));
     }
 }

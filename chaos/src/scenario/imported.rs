@@ -55,7 +55,7 @@ async fn import(stage: &mut Stage<'_>) -> Result<()> {
     let (log, file) = (log_file(stage), stage.run_dir.path().join("orchestrator.conf.json"));
     fs::write(&log, "")?;
     fs::write(&file, configuration(&log, &banned(stage)?).to_string())?;
-    let args = ["import", "orchestrator", "--config", file.to_str().context("the path is no text")?];
+    let args = ["import", "orchestrator", "--config", file.to_str().context("the path is not valid UTF-8")?];
     // The nodes may not have agreed on their feature level yet.
     let printed = wait::every(INTERVAL, "the import to succeed", SOON, async || {
         let (code, printed) = stage.group.run(&stage.group.endpoints(), &args, 60).await.ok()?;

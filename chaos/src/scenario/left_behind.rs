@@ -108,7 +108,7 @@ async fn nobody_leads(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(Duration::from_secs(6)).await?;
     let replica = stage.topology.server(2);
     let (_, output) = stage.group.verb(&["plan", &replica.address()]).await?;
-    if !output.contains("appl") {
+    if !output.contains("its SQL thread has failed") {
         stage.record.violations.push(format!("the plan does not say why: {}", output.trim()));
     }
     // An operator fixes the replica.
