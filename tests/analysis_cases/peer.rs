@@ -131,7 +131,7 @@ fn analysis(case: &Value) -> Judged {
     let string = |value: &Value| value.as_str().expect("a string").to_owned();
     let mut theirs: Vec<(String, String)> =
         expected.iter().map(|e| (string(&e["analysis"]), string(&e["server"]))).collect();
-    theirs.retain(|one| match ours.iter().position(|other| other == one) {
+    theirs.retain(|entry| match ours.iter().position(|other| other == entry) {
         Some(at) => {
             ours.remove(at);
             false
@@ -150,7 +150,7 @@ fn analysis(case: &Value) -> Judged {
     let mut reasons: Vec<&'static str> = ours.iter().chain(&theirs).filter_map(reason).collect();
     reasons.dedup();
     let unexplained: Vec<&(String, String)> =
-        ours.iter().chain(&theirs).filter(|one| reason(one).is_none()).collect();
+        ours.iter().chain(&theirs).filter(|entry| reason(entry).is_none()).collect();
     match (unexplained.is_empty(), reasons.is_empty()) {
         (true, true) => Judged::Pass,
         (true, false) => Judged::OnPurpose(reasons),
