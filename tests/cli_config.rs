@@ -1,5 +1,6 @@
-//! A wrong file is refused in words that name file, line, key and what to do, and never show a password.
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
+//! Tests that errors in a node's configuration file name the file, line and key, say what to do, and never
+//! show a password.
+#![allow(clippy::unwrap_used)] // a panic is how a test fails
 
 use std::{fs, path::Path};
 
@@ -46,13 +47,13 @@ fn load(folder: &TempDir, text: &str) -> Result<Config, String> {
             text.push_str(&format!(": {error}"));
             cause = error.source();
         }
-        assert!(!text.contains(CANARY), "a secret is shown: {text}");
+        assert!(!text.contains(CANARY), "the error reveals a password: {text}");
         text
     })
 }
 
 fn error(text: &str) -> String {
-    load(&folder(), text).expect_err("this file is wrong")
+    load(&folder(), text).expect_err("the configuration is invalid")
 }
 
 fn with(from: &str, to: &str) -> String {
@@ -61,7 +62,7 @@ fn with(from: &str, to: &str) -> String {
 }
 
 #[test]
-fn the_shortest_good_file_is_read() {
+fn a_minimal_file_is_accepted() {
     let folder = folder();
     let config = load(&folder, GOOD).unwrap();
     assert_eq!(config.data_dir, folder.path().join("data"));
@@ -73,7 +74,7 @@ fn the_shortest_good_file_is_read() {
 }
 
 #[test]
-fn no_way_of_printing_shows_a_password() {
+fn no_output_format_shows_a_password() {
     let config = load(&folder(), GOOD).unwrap();
     let secret = &config.servers.password;
     for text in [
@@ -87,34 +88,35 @@ fn no_way_of_printing_shows_a_password() {
 }
 
 #[test]
-fn unknown_keys_name_what_may_be_meant() {
-    for (from, to, says) in [
-        ("node_id  = 1", "node_di = 1", "quorate.toml:2: there is no key `node_di`; did you mean `node_id`?"),
+fn unknown_keys_get_a_suggestion() {
+    for (from, to, expected) in [
+        ("node_id  = 1", "node_di = 1", "quorate.toml:2: unknown key `node_di`; did you mean `node_id`?"),
         (
             "client = \"",
             "clients = \"",
-            "quorate.toml:8: there is no key `listen.clients`; did you mean `client`? (allowed here: node, client, ",
+            "quorate.toml:8: unknown key `listen.clients`; did you mean `client`? (allowed here: \
+             node, client, ",
         ),
         (
             "plaintext = true",
             "plaintext = true\npassword_file = \"x\"",
-            "quorate.toml:12: there is no key `tls.password_file`; no password is written into this file",
+            "quorate.toml:12: unknown key `tls.password_file`; passwords cannot be stored in this file",
         ),
         (
             "plaintext = true",
             "plaintext = true\ndata_dir = \"x\"",
-            "there is no key `tls.data_dir`; it belongs above the first section",
+            "unknown key `tls.data_dir`; it belongs above the first section",
         ),
         (
             "[tls]",
             "silence_ms = 1200\n[tls]",
-            "there is no key `listen.silence_ms`; it is policy, the same on all nodes: `quorate policy set \
-             silence_ms=...`",
+            "unknown key `listen.silence_ms`; this is a policy key, shared by all nodes: set it with \
+             `quorate policy set silence_ms=...`",
         ),
-        ("[tls]", "[tsl]\n[tls]", "there is no key `tsl`; did you mean `tls`?"),
+        ("[tls]", "[tsl]\n[tls]", "unknown key `tsl`; did you mean `tls`?"),
     ] {
         let error = error(&with(from, to));
-        assert!(error.contains(says), "\n{error}\nlacks\n{says}");
+        assert!(error.contains(expected), "\n{error}\nlacks\n{expected}");
     }
 }
 
@@ -122,34 +124,35 @@ fn unknown_keys_name_what_may_be_meant() {
 fn a_password_in_the_file_is_refused_and_not_shown() {
     let error = error(&with("password_file = \"servers.password\"", &format!("password = \"{CANARY}\"")));
     assert!(
-        error.contains("there is no key `servers.password`; no password is written into this file"),
+        error.contains("unknown key `servers.password`; passwords cannot be stored in this file"),
         "{error}"
     );
 }
 
 #[test]
-fn a_password_in_the_place_of_a_variable_is_not_shown() {
+fn a_password_given_as_a_variable_name_is_not_shown() {
     let text = with("password_file = \"servers.password\"", &format!("password_env = \"{CANARY}\""));
     assert!(error(&text).contains("`servers.password_env` names an environment variable that is not set"));
 }
 
 #[test]
 fn wrong_values_name_the_key_and_what_is_allowed() {
-    for (from, to, says) in [
+    for (from, to, expected) in [
         ("node_id  = 1", "node_id = \"1\"", "quorate.toml:2: `node_id` must be a whole number, not a string"),
         ("node_id  = 1", "node_id = 0", "quorate.toml:2: `node_id` is 0; nodes are numbered from 1"),
         ("node_id  = 1", "node_id = -1", "`node_id` must be a whole number"),
         ("node_id  = 1\n", "", "quorate.toml: `node_id` is missing"),
-        ("\"demo\"", "\"Demo!\"", "quorate.toml:3: `group` must have 1 to 40 of a-z, 0-9 and `-`"),
+        ("\"demo\"", "\"Demo!\"", "quorate.toml:3: `group` must be 1 to 40 characters from a-z, 0-9 and `-`"),
         ("plaintext = true", "plaintext = \"yes\"", "`tls.plaintext` must be true or false, not a string"),
         ("[listen]", "profile = \"man\"\n[listen]", "`profile` must be one of lan, wan"),
         ("127.0.0.1:7101", "127.0.0.1", "`listen.node` is wrong: `127.0.0.1` is not an address: no port"),
         (
             "127.0.0.1:7101",
             "0.0.0.0:7101",
-            "`listen.node` is 0.0.0.0:7101, which nobody can dial: set `listen.advertise_node`",
+            "`listen.node` is 0.0.0.0:7101, a wildcard address that others cannot connect to: set \
+             `listen.advertise_node`",
         ),
-        ("127.0.0.1:7201", "127.0.0.1:7101", "`listen.client` is 127.0.0.1:7101, and so is `listen.node`"),
+        ("127.0.0.1:7201", "127.0.0.1:7101", "`listen.client` is 127.0.0.1:7101, the same as `listen.node`"),
         (
             "plaintext = true",
             "",
@@ -170,35 +173,35 @@ fn wrong_values_name_the_key_and_what_is_allowed() {
         (
             "password_file = \"replication.password\"",
             "",
-            "`replication.password_file` is missing; give it, or `password_env`",
+            "`replication.password_file` is missing; set it or `password_env`",
         ),
         ("[tls]", "[tls", "quorate.toml:10: "),
         ("group    = \"demo\"", "group = demo", "quorate.toml:3: "),
         ("node_id  = 1", "node_id = 1\nnode_id = 2", "duplicate key"),
     ] {
         let error = error(&with(from, to));
-        assert!(error.contains(says), "\n{error}\nlacks\n{says}");
+        assert!(error.contains(expected), "\n{error}\nlacks\n{expected}");
     }
 }
 
 #[test]
-fn how_many_clients_are_served_is_said_and_bounded() {
+fn client_limits_have_defaults_and_a_valid_range() {
     let limits = load(&folder(), GOOD).unwrap().limits;
     assert_eq!((limits.client_connections, limits.client_streams), (1_024, 16_384));
     let with = |line: &str| with("[tls]", &format!("[limits]\n{line}\n[tls]"));
     let limits = load(&folder(), &with("client_streams = 100")).unwrap().limits;
     assert_eq!((limits.client_connections, limits.client_streams), (1_024, 100));
-    for (line, says) in [
+    for (line, expected) in [
         (
             "client_connections = 7",
             "quorate.toml:11: `limits.client_connections` is 7; it must be 8 to 1000000",
         ),
         ("client_streams = 1000001", "`limits.client_streams` is 1000001; it must be 8 to 1000000"),
         ("client_streams = -1", "`limits.client_streams`"),
-        ("client_stream = 9", "there is no key `limits.client_stream`; did you mean `client_streams`?"),
+        ("client_stream = 9", "unknown key `limits.client_stream`; did you mean `client_streams`?"),
     ] {
         let error = error(&with(line));
-        assert!(error.contains(says), "\n{error}\nlacks\n{says}");
+        assert!(error.contains(expected), "\n{error}\nlacks\n{expected}");
     }
 }
 
@@ -219,7 +222,7 @@ fn an_empty_password_is_refused() {
     assert!(load(&folder, GOOD).unwrap_err().contains("`servers.password_file` names an empty password"));
 }
 
-/// Certificates that a node would find out about only when nobody can reach it.
+/// Certificate problems are reported when the file is loaded, not later when connections to the node fail.
 mod certificates {
     use super::*;
     use rcgen::{CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
@@ -231,12 +234,12 @@ mod certificates {
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
     }
 
-    /// Writes NAME.pem and NAME.key.
+    /// Issues a certificate and writes it to `FILE.pem` and its key to `FILE.key`.
     fn leaf(
         folder: &Path,
         file: &str,
         names: &[&str],
-        by: &CertifiedIssuer<'static, KeyPair>,
+        issuer: &CertifiedIssuer<'static, KeyPair>,
         expired: bool,
     ) {
         let names: Vec<String> = names.iter().map(|n| (*n).to_owned()).collect();
@@ -246,7 +249,7 @@ mod certificates {
             params.not_after = date_time_ymd(2020, 2, 1);
         }
         let key = KeyPair::generate().unwrap();
-        let certificate = params.signed_by(&key, by).unwrap();
+        let certificate = params.signed_by(&key, issuer).unwrap();
         fs::write(folder.join(format!("{file}.pem")), certificate.pem()).unwrap();
         fs::write(folder.join(format!("{file}.key")), key.serialize_pem()).unwrap();
     }
@@ -269,16 +272,17 @@ mod certificates {
     }
 
     #[test]
-    fn good_ones_are_taken() {
+    fn valid_certificates_are_accepted() {
         let (folder, _) = prepared();
         let config = load(&folder, &with_tls()).unwrap();
         assert_eq!(config.tls.node().unwrap().cert, folder.path().join("node.pem"));
         assert!(config.tls.client().is_some() && config.warnings().is_empty());
     }
 
-    /// It keeps clients out until it is replaced; the node does its work.
+    /// Clients cannot connect until the certificate is replaced, but the node can still monitor and fail
+    /// over.
     #[test]
-    fn an_expired_one_of_the_client_port_is_a_warning() {
+    fn an_expired_client_port_certificate_is_only_a_warning() {
         let (folder, ca) = prepared();
         leaf(folder.path(), "client", &["localhost"], &ca, true);
         let config = load(&folder, &with_tls()).unwrap();
@@ -286,36 +290,36 @@ mod certificates {
     }
 
     #[test]
-    fn bad_ones_are_named_with_what_is_wrong() {
-        let says = |make: &dyn Fn(&Path, &CertifiedIssuer<'static, KeyPair>), says: &str| {
+    fn invalid_certificates_are_rejected_with_the_reason() {
+        let assert_rejected = |make: &dyn Fn(&Path, &CertifiedIssuer<'static, KeyPair>), expected: &str| {
             let (folder, ca) = prepared();
             make(folder.path(), &ca);
             let error = load(&folder, &with_tls()).unwrap_err();
-            assert!(error.contains(says), "\n{error}\nlacks\n{says}");
+            assert!(error.contains(expected), "\n{error}\nlacks\n{expected}");
         };
-        says(
+        assert_rejected(
             &|f, ca| leaf(f, "node", &["node-1.demo.quorate"], ca, true),
             "`tls.node_cert` names node.pem, which expired 2",
         );
-        says(
+        assert_rejected(
             &|f, _| leaf(f, "node", &["node-1.demo.quorate"], &authority("theirs"), false),
-            "`tls.node_cert` names node.pem, which does not come from the authority in `tls.node_ca`",
+            "`tls.node_cert` names node.pem, which was not issued by the CA in `tls.node_ca`",
         );
-        says(
+        assert_rejected(
             &|f, ca| leaf(f, "node", &["node-2.demo.quorate"], ca, false),
-            "whose names (node-2.demo.quorate) lack `node-1.demo.quorate`, which is this node's",
+            "which lacks this node's name `node-1.demo.quorate` (its DNS names: node-2.demo.quorate)",
         );
-        says(
+        assert_rejected(
             &|f, _| fs::write(f.join("client.pem"), "hello").unwrap(),
             "`tls.client_cert` names client.pem, which holds no PEM certificate",
         );
-        says(
+        assert_rejected(
             &|f, _| fs::remove_file(f.join("node.key")).unwrap(),
             "`tls.node_key` names node.key, which cannot be read: No such file",
         );
-        says(
+        assert_rejected(
             &|f, _| fs::copy(f.join("node.pem"), f.join("node.key")).map(|_| ()).unwrap(),
-            "`tls.node_key` names node.key, which holds no PEM private key",
+            "`tls.node_key` names node.key, which contains no PEM private key",
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Servers that lie about themselves: to the discovery, and to a node's memory of them.
+//! Tests discovery and a node's observations against servers that report false or inconsistent facts.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -37,7 +37,7 @@ fn at(n: u16) -> Address {
     Address::new("127.0.0.1", n)
 }
 
-/// A server that replicates from `source` and lists these.
+/// Returns the facts of server `n`, which replicates from `source` and reports `listed` as its replicas.
 fn replica_of(n: u32, source: Option<u16>, listed: &[u16]) -> ServerFacts {
     let mut facts = facts(n);
     match source {
@@ -65,7 +65,7 @@ async fn crawl(fleet: Fleet) -> Result<usize, DiscoverError> {
 }
 
 #[tokio::test]
-async fn a_server_that_follows_itself_or_lists_thousands_is_named() {
+async fn discovery_rejects_loops_duplicates_and_oversized_topologies() {
     let itself = Fleet(BTreeMap::from([(at(1), replica_of(1, Some(1), &[1]))]));
     assert!(matches!(crawl(itself).await, Err(DiscoverError::Loop { .. })));
     let circle =
@@ -74,7 +74,7 @@ async fn a_server_that_follows_itself_or_lists_thousands_is_named() {
     let thousands: Vec<u16> = (2..20_000).collect();
     let many = Fleet(BTreeMap::from([(at(1), replica_of(1, None, &thousands))]));
     assert_eq!(crawl(many).await, Err(DiscoverError::TooLarge));
-    // A copy of a server, its name included, that follows it: listed as who it says it is.
+    // A clone with the same UUID replicates from the original, which lists it under that UUID.
     let mut copied = replica_of(1, None, &[1]);
     copied.replicas.iter_mut().flatten().for_each(|listed| listed.address = Some(at(2)));
     let twins = BTreeMap::from([
@@ -87,32 +87,43 @@ async fn a_server_that_follows_itself_or_lists_thousands_is_named() {
     assert!(matches!(crawl(Fleet(twins)).await, Err(DiscoverError::Duplicate { .. })));
     let honest =
         BTreeMap::from([(at(1), replica_of(1, None, &[2, 2, 9])), (at(2), replica_of(2, Some(1), &[]))]);
-    assert_eq!(crawl(Fleet(honest)).await, Ok(2), "one that cannot be read is left out");
+    assert_eq!(crawl(Fleet(honest)).await, Ok(2), "an unreachable replica is left out");
 }
 
-/// What a node remembers of a server, through answers that contradict each other.
+/// Feeds contradictory probe results to a `Watch` and checks what it records.
 #[test]
-fn answers_that_contradict_each_other_are_not_taken_for_facts() {
-    let (mut watch, mut seen): (Watch, Observation) = Watch::begun(1_000);
+fn contradictory_probe_results_do_not_corrupt_the_gtid_watermark() {
+    let (mut watch, mut observation): (Watch, Observation) = Watch::begun(1_000);
     let (expected, mut now) = (identity(1), 1_000);
-    let mut hear = |facts: ServerFacts| {
+    let mut probe = |facts: ServerFacts| {
         now += 250;
-        watch.attempt(&mut seen, now, AttemptEnd::Answered, Some(Arc::new(facts)), Some(&expected), None);
-        let mark = watch.high_water.clone();
-        (seen.last_attempt.clone().unwrap().1, seen.facts.clone().unwrap().executed.clone(), mark.unwrap())
+        watch.attempt(
+            &mut observation,
+            now,
+            AttemptEnd::Answered,
+            Some(Arc::new(facts)),
+            Some(&expected),
+            None,
+        );
+        let watermark = watch.high_water.clone();
+        (
+            observation.last_attempt.clone().unwrap().1,
+            observation.facts.clone().unwrap().executed.clone(),
+            watermark.unwrap(),
+        )
     };
     let set = |text: &str| GtidSet::parse(Flavor::MySql, &format!("{}:{text}", server(1).0)).unwrap();
-    let holding = |text: &str| ServerFacts { executed: set(text), channels: Vec::new(), ..facts(1) };
-    assert_eq!(hear(holding("1-100")), (AttemptEnd::Answered, set("1-100"), set("1-100")));
-    // Another server answers in between: nothing of what it says is this one's.
-    let other = ServerFacts { identity: identity(7), ..holding("1-900") };
-    let (end, executed, mark) = hear(other);
+    let with_executed = |text: &str| ServerFacts { executed: set(text), channels: Vec::new(), ..facts(1) };
+    assert_eq!(probe(with_executed("1-100")), (AttemptEnd::Answered, set("1-100"), set("1-100")));
+    // A different server responds at the same address. Its facts must not be attributed to this one.
+    let other = ServerFacts { identity: identity(7), ..with_executed("1-900") };
+    let (end, executed, watermark) = probe(other);
     assert!(matches!(end, AttemptEnd::WrongIdentity { .. }));
-    assert_eq!((executed, mark), (set("1-100"), set("1-100")));
-    // It forgets, and remembers again; its clock jumps by years.
+    assert_eq!((executed, watermark), (set("1-100"), set("1-100")));
+    // The server loses and regains transactions, and its start time jumps by years.
     for (started_at_s, text) in [(Some(0), "1-7"), (Some(u64::MAX), "1-2:5"), (None, "1-99")] {
-        let (_, executed, mark) = hear(ServerFacts { started_at_s, ..holding(text) });
-        assert_eq!((executed, mark), (set(text), set("1-100")), "what it acknowledged once is not forgotten");
+        let (_, executed, watermark) = probe(ServerFacts { started_at_s, ..with_executed(text) });
+        assert_eq!((executed, watermark), (set(text), set("1-100")), "the watermark never shrinks");
     }
-    assert_eq!(hear(holding("1-101")).2, set("1-101"));
+    assert_eq!(probe(with_executed("1-101")).2, set("1-101"));
 }

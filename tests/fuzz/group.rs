@@ -1,4 +1,5 @@
-//! A group of three for the tests of lying members: node 1 is real and leads, node 2 is played by hand, node 3 has gone.
+//! A three-node group for the Byzantine-peer tests: node 1 is a real leader, node 2 is scripted, and node 3
+//! is down.
 
 use std::{
     collections::BTreeMap,
@@ -48,21 +49,21 @@ use tokio::{
 };
 use tonic::{Request, Response, Status, transport::server::TcpIncoming};
 
-/// Every wait for a fact ends here, and fails.
+/// The time after which any wait fails the test.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-pub async fn eventually<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
+pub async fn eventually<T>(description: &str, mut condition: impl FnMut() -> Option<T>) -> T {
     let until = tokio::time::Instant::now() + DEADLINE;
     loop {
-        if let Some(value) = fact() {
+        if let Some(value) = condition() {
             return value;
         }
-        assert!(tokio::time::Instant::now() < until, "DEADLINE MISSED: {what}");
+        assert!(tokio::time::Instant::now() < until, "DEADLINE MISSED: {description}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// Servers as their facts say; nobody is probed.
+/// Fake servers that return fixed facts when read. Their probes never report anything.
 #[derive(Default)]
 pub struct Fleet(pub BTreeMap<Address, ServerFacts>);
 
@@ -108,7 +109,7 @@ pub fn ports(raft: &Raft, fleet: Fleet) -> Ports {
     }
 }
 
-/// Node 1, which leads and is real; node 2, which is played by hand; and node 3, which has gone.
+/// The running group: node 1 (`one`) is a real leader, node 2 (`two`) is scripted, and node 3 is down.
 pub struct Group {
     pub one: Raft,
     pub two: Raft,
@@ -151,7 +152,7 @@ impl Group {
         let serving = tokio::spawn(router.serve_with_incoming(TcpIncoming::from(at_three)));
         let members = [&one, &two, &three].map(|raft| (raft.node_id(), raft.own_info()));
         one.init(BTreeMap::from(members)).await.unwrap();
-        let leader = eventually("somebody leads", || one.leadership().borrow().leader).await;
+        let leader = eventually("a leader is elected", || one.leadership().borrow().leader).await;
         if leader != 1 {
             let leading = if leader == 2 { &two } else { &three };
             leading.transfer_leader(1).await.unwrap();
@@ -188,7 +189,7 @@ impl Group {
         assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
     }
 
-    /// The peer service of node 1, as node 2 asks it.
+    /// Returns a client that calls node 1's peer service as node 2.
     pub fn client(&self) -> PeerClient<PeerChannel> {
         PeerClient::new(self.two.peer_channel(1).unwrap())
     }
@@ -227,7 +228,8 @@ pub fn dead(node: u64, incarnation: &str, sequence: u64, cluster: &str) -> Verdi
     }
 }
 
-/// Node 2 when it is asked: in each second round it speaks for node 3, which has gone.
+/// Node 2's peer service. Every second urgent round it impersonates node 3, and most other responses are
+/// garbage.
 pub struct Liar {
     two: String,
     three: String,

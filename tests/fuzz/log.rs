@@ -1,5 +1,5 @@
-//! Log entries and snapshots: spoilt bytes do not decode or make a command like any other, and no command and no state
-//! that decodes brings `apply` to a panic.
+//! Fuzzes log entries and snapshots. Corrupt bytes either fail to decode or give an ordinary value, and no
+//! decodable command or state makes `apply` panic.
 
 use proptest::prelude::*;
 use quorate::core::{
@@ -17,7 +17,7 @@ fn draws() -> impl Strategy<Value = Vec<Draw>> {
     prop::collection::vec(any::<Draw>(), 1..60)
 }
 
-/// The commands of a log, each with the state it met and what came after it.
+/// Picks one command of a log. Returns the state before it, its index, the command and the entries after it.
 fn met(log: &[Entry], which: usize) -> (State, u64, Command, &[Entry]) {
     let commands: Vec<usize> = (0..log.len()).filter(|at| matches!(log[*at], Entry::Command(_))).collect();
     let at = commands.get(which % commands.len().max(1)).copied();
@@ -42,7 +42,7 @@ fn met(log: &[Entry], which: usize) -> (State, u64, Command, &[Entry]) {
     }
 }
 
-/// Everything that is asked of a state.
+/// Runs the state's queries and a serialization round trip, none of which may panic.
 fn look(state: &State) {
     for cluster in state.clusters.values() {
         state.automatic_pause(cluster);
@@ -53,9 +53,9 @@ fn look(state: &State) {
         }
     }
     let _ = (state.find_cluster("nosuch"), state.find_server("nosuch"), state.next_expiry());
-    let bytes = rmp_serde::to_vec_named(state).expect("a state can be written");
-    let again: State = rmp_serde::from_slice(&bytes).expect("and read");
-    assert_eq!(again.hash(), state.hash());
+    let bytes = rmp_serde::to_vec_named(state).expect("the state serializes");
+    let decoded: State = rmp_serde::from_slice(&bytes).expect("the state deserializes");
+    assert_eq!(decoded.hash(), state.hash());
 }
 
 fn live_on(mut state: State, index: u64, later: &[Entry]) {
@@ -69,7 +69,7 @@ proptest! {
     #![proptest_config(cases(150))]
 
     #[test]
-    fn spoilt_bytes_of_a_command_are_an_error_or_a_command(draws in draws(), which in any::<usize>(), spoils in spoils()) {
+    fn a_corrupt_command_is_rejected_or_applies_without_panic(draws in draws(), which in any::<usize>(), spoils in spoils()) {
         let log = log(&draws);
         let (mut state, index, command, later) = met(&log, which);
         let mut bytes = rmp_serde::to_vec_named(&command).unwrap();
@@ -81,7 +81,7 @@ proptest! {
     }
 
     #[test]
-    fn absurd_numbers_and_texts_in_a_command_stop_nobody(draws in draws(), which in any::<usize>(), odds in odds()) {
+    fn extreme_values_in_a_command_cause_no_panic(draws in draws(), which in any::<usize>(), odds in odds()) {
         let log = log(&draws);
         let (mut state, index, command, later) = met(&log, which);
         if let Some(command) = changed(&command, &odds) {
@@ -91,7 +91,7 @@ proptest! {
     }
 
     #[test]
-    fn spoilt_bytes_of_a_state_are_an_error_or_a_state(draws in draws(), which in any::<usize>(), spoils in spoils()) {
+    fn a_corrupt_state_is_rejected_or_works_without_panic(draws in draws(), which in any::<usize>(), spoils in spoils()) {
         let log = log(&draws);
         let (state, index, _, later) = met(&log, which);
         let mut bytes = rmp_serde::to_vec_named(&state).unwrap();
@@ -102,7 +102,7 @@ proptest! {
     }
 
     #[test]
-    fn absurd_numbers_and_texts_in_a_state_stop_nobody(draws in draws(), which in any::<usize>(), odds in odds()) {
+    fn extreme_values_in_a_state_cause_no_panic(draws in draws(), which in any::<usize>(), odds in odds()) {
         let log = log(&draws);
         let (state, index, _, later) = met(&log, which);
         if let Some(state) = changed(&state, &odds) {
@@ -111,16 +111,16 @@ proptest! {
     }
 }
 
-/// Nested deeper than any message of ours, and announced larger than any memory.
+/// Decodes MessagePack that is nested very deeply or declares a length larger than memory.
 #[test]
-fn depth_and_announced_sizes_are_bounded() {
+fn nesting_depth_and_declared_lengths_are_limited() {
     for byte in [0x81_u8, 0x91, 0xc7, 0xdf, 0xdd, 0xdb, 0xc6] {
         let mut bytes = vec![byte; 100_000];
         bytes.extend_from_slice(&[0xff; 8]);
         assert!(rmp_serde::from_slice::<Command>(&bytes).is_err(), "{byte:x}");
         assert!(rmp_serde::from_slice::<State>(&bytes).is_err(), "{byte:x}");
         let mut bytes = rmp_serde::to_vec_named(&State::default()).unwrap();
-        // A field that nobody knows is skipped, however deep it is.
+        // Skipping an unknown field must not overflow the stack, however deeply the field is nested.
         bytes[0] += 1;
         bytes.extend_from_slice(&[0xa1, b'x']);
         bytes.extend(std::iter::repeat_n(byte, 100_000));

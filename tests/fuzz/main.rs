@@ -1,7 +1,9 @@
-//! Hostile input: whatever comes from outside ends in a value or in an error with a name, never in a panic and never in
-//! an endless wait. Cases are drawn from a fixed seed: arbitrary values, and valid encodings with bits flipped, cut, doubled
-//! or exchanged. A hundred times as many, from another seed: `QUORATE_FUZZ=100 QUORATE_FUZZ_SEED=7 cargo test --test fuzz`.
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
+//! Fuzz tests: any external input gives a value or a specific error, never a panic or an endless wait.
+//!
+//! The inputs are arbitrary values, and valid encodings with bytes flipped, cut, duplicated or replaced. The
+//! seed is fixed. To run a hundred times as many cases from another seed, use `QUORATE_FUZZ=100
+//! QUORATE_FUZZ_SEED=7 cargo test --test fuzz`.
+#![allow(clippy::unwrap_used)] // a panic is how a test fails
 
 mod crawl;
 #[path = "../state_properties/generate.rs"]

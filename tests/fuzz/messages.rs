@@ -1,5 +1,5 @@
-//! What nodes say to each other: every message of `proto/quorate/node` and `proto/quorate/raft`, and the MessagePack in
-//! them, spoilt.
+//! Fuzzes the messages between nodes (`proto/quorate/node` and `proto/quorate/raft`) and their MessagePack
+//! payloads.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ use crate::{
     world,
 };
 
-/// A payload, spoilt or with absurd values: what decodes can be said again.
+/// Corrupts a payload and gives it extreme values. Whatever still decodes must survive another round trip.
 fn payload<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
     value: &T,
     spoils: &[Spoil],
@@ -44,7 +44,7 @@ fn payload<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
     }
 }
 
-/// A message: spoilt bytes are an error or a message that can be sent on.
+/// Corrupts a Protobuf message. If it still decodes, it must survive another round trip.
 fn message<M: Message + Default + PartialEq + std::fmt::Debug>(valid: &M, spoils: &[Spoil]) {
     let mut bytes = valid.encode_to_vec();
     spoils.iter().for_each(|spoil| spoil.apply(&mut bytes));
@@ -74,7 +74,7 @@ proptest! {
     #![proptest_config(cases(150))]
 
     #[test]
-    fn spoilt_payloads_are_errors_or_values(
+    fn corrupt_payloads_are_rejected_or_round_trip(
         draws in prop::collection::vec(any::<Draw>(), 1..40), spoils in spoils(), odds in odds(), text in odd_text(),
     ) {
         for verdict in verdicts(&draws) {
@@ -99,7 +99,7 @@ proptest! {
     }
 
     #[test]
-    fn spoilt_messages_are_errors_or_messages(
+    fn corrupt_messages_are_rejected_or_round_trip(
         a in odd_number(), b in odd_number(), text in odd_text(), bytes in prop::collection::vec(any::<u8>(), 0..60), spoils in spoils(),
     ) {
         let (t, p) = (|| text.clone(), || bytes.clone());

@@ -1,5 +1,5 @@
-//! A server that speaks the MySQL protocol well enough to be read and changed, from recorded answers; and, from some packet
-//! on, nonsense.
+//! A fake MySQL server that replays recorded responses, which is enough for probes and steps. It can be
+//! scripted to misbehave from a given packet on.
 
 pub mod answers;
 pub mod packets;
@@ -22,50 +22,51 @@ use crate::{
 
 const MORE_RESULTS: u16 = 8;
 
-/// What is sent in the place of one packet.
+/// Misbehaviour that replaces one packet.
 #[derive(Debug, Clone)]
 pub enum What {
-    /// Its payload, spoilt.
+    /// Sends the packet with a corrupted payload.
     Spoilt(Vec<Spoil>),
-    /// Another payload.
+    /// Sends this payload instead.
     Payload(Vec<u8>),
-    /// Other payloads, each after a word of the client.
+    /// Sends these payloads instead, waiting for a packet from the client between them.
     Payloads(Vec<Vec<u8>>),
-    /// Bytes, whatever they are, and then nothing any more.
+    /// Sends these bytes without a packet header, then stays silent.
     Raw(Vec<u8>),
-    /// A part of it, and then the end.
+    /// Sends half of the packet, then closes the connection.
     Half,
-    /// A part of it, and then nothing any more.
+    /// Sends half of the packet, then stays silent.
     HalfAndSilence,
-    /// The end of the connection.
+    /// Closes the connection.
     Close,
-    /// Nothing any more.
+    /// Keeps the connection open and sends nothing more.
     Silence,
-    /// This payload again and again.
+    /// Repeats this payload forever.
     Endless(Vec<u8>),
 }
 
-/// How a server behaves.
+/// The behaviour of a fake server.
 #[derive(Debug, Clone)]
 pub struct Script {
-    /// What it greets with.
+    /// The version string in the greeting.
     pub version: String,
-    /// Recorded answers.
+    /// The recorded responses, in the format of `tests/answers`.
     pub answers: String,
-    /// From this packet of a connection on (the greeting is 0) ...
+    /// The number of the packet, counted per connection, at which the fault occurs. The greeting is packet 0.
     pub from: usize,
-    /// ... this happens. `None`: never.
+    /// The fault to inject, if any.
     pub what: Option<What>,
-    /// Cells of every answer that are replaced: their number, and what stands there.
+    /// Cells to overwrite in every response: the cell's index and its new value.
     pub cells: Vec<(usize, Option<Vec<u8>>)>,
-    /// From this question of a connection on, so many answers are left out at the end of it.
+    /// `(n, count)`: from query `n` of a connection on, the last `count` results of each multi-statement
+    /// query are omitted.
     pub answers_missing: (usize, usize),
-    /// Connections with this number and later ones are served well.
+    /// The number of the first connection that is served without faults; later ones are too.
     pub well_from: usize,
 }
 
 impl Script {
-    /// An honest server.
+    /// Creates a script without faults.
     pub fn honest(version: &str, answers: &str) -> Self {
         Self {
             version: version.to_owned(),
@@ -78,13 +79,13 @@ impl Script {
         }
     }
 
-    /// The same, but from packet `from` on.
-    pub fn but(self, from: usize, what: What) -> Self {
-        Self { from, what: Some(what), ..self }
+    /// Adds a fault at the given packet.
+    pub fn but(self, from: usize, fault: What) -> Self {
+        Self { from, what: Some(fault), ..self }
     }
 }
 
-/// A listening server; it ends with this value.
+/// A running fake server. Dropping it stops the listener.
 pub struct Server {
     pub address: SocketAddr,
     task: AbortHandle,
@@ -182,22 +183,22 @@ impl Connection {
         self.send(end(more)).await
     }
 
-    /// One packet, or what is sent in its place.
+    /// Sends one packet, or injects the script's fault instead.
     async fn send(&mut self, payload: Vec<u8>) -> Done {
-        let place = self.sent;
+        let index = self.sent;
         self.sent += 1;
         match self.script.what.clone() {
-            Some(what) if place == self.script.from => self.misbehave(what, payload).await,
-            Some(What::Spoilt(spoils)) if place > self.script.from && place.is_multiple_of(3) => {
+            Some(fault) if index == self.script.from => self.misbehave(fault, payload).await,
+            Some(What::Spoilt(spoils)) if index > self.script.from && index.is_multiple_of(3) => {
                 self.misbehave(What::Spoilt(spoils), payload).await
             }
             _ => self.packet(&payload).await,
         }
     }
 
-    async fn misbehave(&mut self, what: What, mut payload: Vec<u8>) -> Done {
-        let over = || std::io::Error::other("over");
-        match what {
+    async fn misbehave(&mut self, fault: What, mut payload: Vec<u8>) -> Done {
+        let close = || std::io::Error::other("over");
+        match fault {
             What::Spoilt(spoils) => {
                 spoils.iter().for_each(|spoil| spoil.apply(&mut payload));
                 self.packet(&payload).await
@@ -220,12 +221,12 @@ impl Connection {
                 let mut bytes = header(payload.len() + 10, self.sequence);
                 bytes.extend_from_slice(&payload[..payload.len() / 2]);
                 self.stream.write_all(&bytes).await?;
-                match what {
-                    What::Half => Err(over()),
+                match fault {
+                    What::Half => Err(close()),
                     _ => self.silence().await,
                 }
             }
-            What::Close => Err(over()),
+            What::Close => Err(close()),
             What::Silence => self.silence().await,
             What::Endless(payload) => loop {
                 self.packet(&payload).await?;
@@ -233,10 +234,10 @@ impl Connection {
         }
     }
 
-    /// Keeps the connection, reads what comes, says nothing.
+    /// Keeps the connection open and discards all input.
     async fn silence(&mut self) -> Done {
-        let mut heard = [0; 4096];
-        while self.stream.read(&mut heard).await? > 0 {}
+        let mut buffer = [0; 4096];
+        while self.stream.read(&mut buffer).await? > 0 {}
         Ok(())
     }
 

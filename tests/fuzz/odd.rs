@@ -1,4 +1,4 @@
-//! Values of the right shape with absurd numbers and texts in them: what a decoder lets through.
+//! Puts extreme numbers and strings into well-formed values, to test the code behind the decoders.
 
 use proptest::prelude::*;
 use serde::{Serialize, de::DeserializeOwned};
@@ -6,11 +6,12 @@ use serde_json::Value;
 
 use crate::spoil::{odd_number, odd_text};
 
-/// What is put in the place of some leaf.
+/// A replacement for one leaf of a serialized value: the leaf's index (modulo the number of leaves) and its
+/// new value.
 #[derive(Debug, Clone)]
 pub struct Odd(usize, Value);
 
-/// One absurd leaf.
+/// Generates one mutation.
 pub fn odd() -> impl Strategy<Value = Odd> {
     let leaf = prop_oneof![
         3 => odd_number().prop_map(Value::from),
@@ -22,22 +23,23 @@ pub fn odd() -> impl Strategy<Value = Odd> {
     (any::<usize>(), leaf).prop_map(|(at, leaf)| Odd(at, leaf))
 }
 
-/// A few of them.
+/// Generates one to three mutations.
 pub fn odds() -> impl Strategy<Value = Vec<Odd>> {
     prop::collection::vec(odd(), 1..4)
 }
 
-/// `value` with some leaves replaced, where that is still a value of its type.
-pub fn changed<T: Serialize + DeserializeOwned>(value: &T, odds: &[Odd]) -> Option<T> {
+/// Applies the mutations to `value`. Returns `None` if the result no longer deserializes as `T`.
+pub fn changed<T: Serialize + DeserializeOwned>(value: &T, mutations: &[Odd]) -> Option<T> {
     let mut value = serde_json::to_value(value).unwrap();
-    for Odd(at, leaf) in odds {
+    for Odd(at, leaf) in mutations {
         let mut count = 0;
         each_leaf(&mut value, &mut |_| count += 1);
-        let (mut number, wanted) = (0, at % count.max(1));
-        each_leaf(&mut value, &mut |place| {
-            // A leaf keeps its kind: most others are refused by the decoder, which other tests try.
-            if number == wanted && std::mem::discriminant(place) == std::mem::discriminant(leaf) {
-                place.clone_from(leaf);
+        let (mut number, target) = (0, at % count.max(1));
+        each_leaf(&mut value, &mut |current| {
+            // Keep the leaf's JSON type. The decoder would reject most other types, and other tests cover
+            // that.
+            if number == target && std::mem::discriminant(current) == std::mem::discriminant(leaf) {
+                current.clone_from(leaf);
             }
             number += 1;
         });
@@ -45,10 +47,10 @@ pub fn changed<T: Serialize + DeserializeOwned>(value: &T, odds: &[Odd]) -> Opti
     serde_json::from_value(value).ok()
 }
 
-fn each_leaf(value: &mut Value, see: &mut impl FnMut(&mut Value)) {
+fn each_leaf(value: &mut Value, visit: &mut impl FnMut(&mut Value)) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| each_leaf(item, see)),
-        Value::Object(fields) => fields.values_mut().for_each(|field| each_leaf(field, see)),
-        leaf => see(leaf),
+        Value::Array(items) => items.iter_mut().for_each(|item| each_leaf(item, visit)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| each_leaf(field, visit)),
+        leaf => visit(leaf),
     }
 }

@@ -1,13 +1,13 @@
-//! Recorded answers, as result sets.
+//! Converts recorded responses to result sets.
 
-/// One result set, as the server spells it.
+/// A result set in the text protocol.
 #[derive(Debug, Clone, Default)]
 pub struct Table {
     pub columns: Vec<String>,
     pub rows: Vec<Vec<Option<Vec<u8>>>>,
 }
 
-/// The answer to a statement; `None` where it returns no rows.
+/// Returns the result set for a statement, or `None` if the statement only gets an OK packet.
 pub fn table(answers: &str, statement: &str) -> Option<Table> {
     let one = |columns: &[&str], values: &[Option<&str>]| {
         let columns = columns.iter().map(|name| (*name).to_owned()).collect();
@@ -59,7 +59,7 @@ pub fn table(answers: &str, statement: &str) -> Option<Table> {
     }
 }
 
-/// A section of recorded answers, names as they stand.
+/// Parses one section of a recording, keeping the column names unchanged.
 fn section(answers: &str, name: &str) -> Option<Table> {
     let from = answers.split(&format!("\n== {name}\n")).nth(1)?;
     let mut table = Table::default();

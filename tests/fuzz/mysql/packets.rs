@@ -1,6 +1,7 @@
 //! Packets of the MySQL protocol.
 
-/// PROTOCOL_41, SECURE_CONNECTION, PLUGIN_AUTH, multi-statements and -results, DEPRECATE_EOF and what they rest on.
+/// PROTOCOL_41, SECURE_CONNECTION, PLUGIN_AUTH, multi-statements, multi-results, DEPRECATE_EOF and their
+/// prerequisites.
 const CAPABILITIES: u32 =
     0x01 | 0x200 | 0x2000 | 0x8000 | 0x1_0000 | 0x2_0000 | 0x4_0000 | 0x8_0000 | 0x100_0000;
 
@@ -10,7 +11,7 @@ pub fn header(length: usize, sequence: u8) -> Vec<u8> {
     header
 }
 
-/// Bytes of one packet as it goes over the wire.
+/// Builds the payload of the server's initial handshake packet.
 pub fn greeting(version: &str) -> Vec<u8> {
     let mut payload = vec![10];
     payload.extend_from_slice(version.as_bytes());
@@ -27,7 +28,7 @@ pub fn greeting(version: &str) -> Vec<u8> {
     payload
 }
 
-/// An OK packet.
+/// Builds an OK packet with the extra status flags `more`.
 pub fn ok(more: u16) -> Vec<u8> {
     let mut payload = vec![0, 0, 0];
     payload.extend_from_slice(&(2 | more).to_le_bytes());
@@ -35,7 +36,7 @@ pub fn ok(more: u16) -> Vec<u8> {
     payload
 }
 
-/// An error packet.
+/// Builds an error packet.
 pub fn error(code: u16, state: &str, text: &[u8]) -> Vec<u8> {
     let mut payload = vec![0xff];
     payload.extend_from_slice(&code.to_le_bytes());
@@ -82,7 +83,7 @@ pub fn column(name: &str) -> Vec<u8> {
     payload
 }
 
-/// A row of texts.
+/// Builds a row in the text protocol.
 pub fn row(values: &[Option<Vec<u8>>]) -> Vec<u8> {
     let mut payload = Vec::new();
     for value in values {
