@@ -1,5 +1,6 @@
-//! Who is told of a new primary, as the real programs take it: etcd, Consul, and whoever is POSTed to.
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
+//! Tests the sinks that publish a new primary: against real etcd and Consul servers, and against a webhook
+//! receiver.
+#![allow(clippy::unwrap_used)] // a panic is how a test fails
 
 #[path = "outlets/definitions.rs"]
 mod definitions;
@@ -30,7 +31,7 @@ use tokio::{
     net,
 };
 
-/// A store of its own, gone with this.
+/// A private etcd or Consul process, killed on drop.
 struct Running {
     kind: Kind,
     process: Child,
@@ -80,7 +81,7 @@ fn consul(data: &Path, url: &str) -> Command {
 }
 
 impl Running {
-    /// `None` where neither the host nor `cargo chaos install` has it.
+    /// Starts the store. Returns `None` if it is installed neither on the host nor by `cargo chaos install`.
     async fn start(kind: Kind) -> Option<Self> {
         let (data, url) = (tempfile::tempdir().unwrap(), free());
         let mut command = match kind {
@@ -98,29 +99,29 @@ impl Running {
         Some(running)
     }
 
-    async fn call(&self, method: Method, what: &str, body: Vec<u8>) -> Option<Vec<u8>> {
-        let url = format!("{}/{what}", self.url);
+    async fn call(&self, method: Method, path: &str, body: Vec<u8>) -> Option<Vec<u8>> {
+        let url = format!("{}/{path}", self.url);
         ask(Ask { method, url, headers: vec![], body, ca: None, most: ANSWER_MAX }).await.ok()?.taken().ok()
     }
 
-    /// Somebody else's hand on the key.
+    /// Overwrites the key as another program would. Returns whether that succeeded.
     async fn put(&self, value: &str) -> bool {
         let body = json!({"key": BASE64_STANDARD.encode(KEY), "value": BASE64_STANDARD.encode(value)});
-        let answer = match self.kind {
+        let response = match self.kind {
             Kind::Etcd => self.call(Method::POST, "v3/kv/put", body.to_string().into_bytes()).await,
             Kind::Consul => self.call(Method::PUT, &format!("v1/kv/{KEY}"), value.into()).await,
         };
-        answer.is_some()
+        response.is_some()
     }
 
-    /// What whoever looks there finds.
+    /// Reads the key's current value.
     async fn shown(&self) -> String {
         let value = match self.kind {
             Kind::Etcd => {
                 let body = json!({"key": BASE64_STANDARD.encode(KEY)}).to_string();
-                let answer = self.call(Method::POST, "v3/kv/range", body.into_bytes()).await.unwrap();
-                let answer: Value = serde_json::from_slice(&answer).unwrap();
-                BASE64_STANDARD.decode(answer["kvs"][0]["value"].as_str().unwrap()).unwrap()
+                let response = self.call(Method::POST, "v3/kv/range", body.into_bytes()).await.unwrap();
+                let response: Value = serde_json::from_slice(&response).unwrap();
+                BASE64_STANDARD.decode(response["kvs"][0]["value"].as_str().unwrap()).unwrap()
             }
             Kind::Consul => self.call(Method::GET, &format!("v1/kv/{KEY}?raw"), vec![]).await.unwrap(),
         };
@@ -134,7 +135,7 @@ async fn shows_the_newest_primary_whoever_writes(kind: Kind) {
     let Some(running) = Running::start(kind).await else { return };
     let store = Store {
         kind,
-        // The first is down.
+        // Nothing listens at the first URL.
         urls: vec![free(), running.url.clone()],
         prefix: "mysql/master/".into(),
         login: None,
@@ -150,7 +151,7 @@ async fn shows_the_newest_primary_whoever_writes(kind: Kind) {
     assert_eq!(store.keep(&primary(1, 3306)).await, Ok(false));
     assert_eq!(running.shown().await, "127.0.0.1:3306");
     assert_eq!(store.keep(&primary(2, 3307)).await, Ok(true));
-    // A leader that slept through the change.
+    // A deposed leader that missed the change must not overwrite the newer epoch.
     assert_eq!(store.keep(&primary(1, 3306)).await, Ok(false));
     assert_eq!(running.shown().await, "127.0.0.1:3307");
     assert!(running.put("elsewhere").await);
@@ -159,31 +160,31 @@ async fn shows_the_newest_primary_whoever_writes(kind: Kind) {
 }
 
 #[tokio::test]
-async fn etcd_shows_the_newest_primary_whoever_writes() {
+async fn etcd_keeps_the_newest_primary_despite_other_writers() {
     shows_the_newest_primary_whoever_writes(Kind::Etcd).await;
 }
 
 #[tokio::test]
-async fn consul_shows_the_newest_primary_whoever_writes() {
+async fn consul_keeps_the_newest_primary_despite_other_writers() {
     shows_the_newest_primary_whoever_writes(Kind::Consul).await;
 }
 
-/// Answers one request, and gives back what it was.
+/// Responds to one request with `status`, and returns the request's text.
 async fn answer(listener: &net::TcpListener, status: &str) -> String {
     let (mut stream, _) = listener.accept().await.unwrap();
-    let (mut heard, mut part) = (String::new(), [0; 4_096]);
-    while !heard.ends_with('}') {
+    let (mut request, mut part) = (String::new(), [0; 4_096]);
+    while !request.ends_with('}') {
         let length = stream.read(&mut part).await.unwrap();
-        heard.push_str(std::str::from_utf8(&part[..length]).unwrap());
+        request.push_str(std::str::from_utf8(&part[..length]).unwrap());
     }
     let body = "no such channel\n";
     let text = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     stream.write_all(text.as_bytes()).await.unwrap();
-    heard
+    request
 }
 
 #[tokio::test]
-async fn a_webhook_is_signed_and_its_no_is_told_without_its_address() {
+async fn a_webhook_is_signed_and_its_errors_do_not_reveal_the_url_path() {
     let listener = net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
@@ -195,15 +196,15 @@ async fn a_webhook_is_signed_and_its_no_is_told_without_its_address() {
         secret: Some(secret),
         ca: None,
     };
-    let (heard, told) = tokio::join!(answer(&listener, "200 OK"), post(message.clone()));
-    assert_eq!(told, Ok(()));
-    assert!(heard.starts_with("POST /hooks/s3cret HTTP/1.1\r\n"), "{heard}");
+    let (request, result) = tokio::join!(answer(&listener, "200 OK"), post(message.clone()));
+    assert_eq!(result, Ok(()));
+    assert!(request.starts_with("POST /hooks/s3cret HTTP/1.1\r\n"), "{request}");
     assert!(
-        heard.contains("idempotency-key: 42.0\r\n") && heard.contains("x-hub-signature-256: sha256="),
-        "{heard}"
+        request.contains("idempotency-key: 42.0\r\n") && request.contains("x-hub-signature-256: sha256="),
+        "{request}"
     );
-    let (_, told) = tokio::join!(answer(&listener, "404 Not Found"), post(message.clone()));
-    assert_eq!(told, Err("HTTP 404 Not Found: no such channel".to_owned()));
+    let (_, result) = tokio::join!(answer(&listener, "404 Not Found"), post(message.clone()));
+    assert_eq!(result, Err("HTTP 404 Not Found: no such channel".to_owned()));
     drop(listener);
     let why = post(message).await.unwrap_err();
     assert!(why.contains("127.0.0.1") && !why.contains("s3cret"), "{why}");

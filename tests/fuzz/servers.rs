@@ -1,5 +1,5 @@
-//! Servers that talk nonsense, in every phase: the greeting, the login, the middle of a row. Readings, probers and steps
-//! end with an error that has a name, in their time.
+//! Tests against servers that violate the protocol in the greeting, in the login or in the middle of a row.
+//! Reads, probes and steps must fail with a specific error before their deadline.
 
 use std::time::Duration;
 
@@ -33,9 +33,9 @@ use crate::{
     texts::recorded,
 };
 
-/// Every wait for a fact ends here, and fails.
+/// The time after which any wait fails the test.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// What a reading is given.
+/// The timeout for one read of a server.
 const WITHIN: Duration = Duration::from_millis(500);
 
 fn runtime() -> Runtime {
@@ -50,7 +50,7 @@ fn replica(mariadb: bool) -> Script {
     let name = if mariadb { Flavor::MariaDb } else { Flavor::MySql };
     let version = if mariadb { "10.11.19" } else { "9.7.4" };
     let all = recorded();
-    // The recorded replica: the one with a channel.
+    // Pick the recording of a replica, which is the one with a replication channel.
     let fits = |(flavor, v, text): &&(Flavor, String, String)| {
         *flavor == name && v == version && text.contains("Using_Gtid: S") | text.contains("Auto_Position: 1")
     };
@@ -59,7 +59,7 @@ fn replica(mariadb: bool) -> Script {
     Script::honest(&greeted, text)
 }
 
-/// One reading with an inventory; its end, in words.
+/// Starts a fake server and reads it once, including its inventory. An error is returned as text.
 async fn read(script: Script) -> Result<Reading, String> {
     read_within(script, WITHIN).await
 }
@@ -69,7 +69,7 @@ async fn read_within(script: Script, within: Duration) -> Result<Reading, String
     let address = Address::new("127.0.0.1", server.address.port());
     let account = account();
     let reading = probe::read_once(&address, &account, 1, true, within);
-    let end = timeout(DEADLINE, reading).await.expect("a reading ends");
+    let end = timeout(DEADLINE, reading).await.expect("the read returns");
     end.map_err(|error| error.to_string())
 }
 
@@ -127,19 +127,19 @@ fn cells() -> impl Strategy<Value = Cells> {
 }
 
 fn facts_are_plain(facts: &ServerFacts) -> Result<(), TestCaseError> {
-    let said = format!(
+    let shown = format!(
         "{} {} {:?}",
         facts.identity,
         facts.version,
         facts.reports_as.as_ref().map(ToString::to_string)
     );
-    prop_assert!(said.chars().all(is_plain), "{said}");
+    prop_assert!(shown.chars().all(is_plain), "{shown}");
     let bytes = rmp_serde::to_vec_named(facts).unwrap();
     prop_assert_eq!(&rmp_serde::from_slice::<ServerFacts>(&bytes).unwrap(), facts);
     Ok(())
 }
 
-/// What fits no reading, and what a reading is not.
+/// Checks that a read gave printable facts, or a printable error of limited length.
 fn judge(end: Result<Reading, String>) -> Result<(), TestCaseError> {
     match end {
         Ok(reading) => facts_are_plain(&reading.facts),
@@ -154,7 +154,7 @@ fn judge(end: Result<Reading, String>) -> Result<(), TestCaseError> {
     }
 }
 
-/// Readings of all of these at once: one that waits for its deadline holds nobody up.
+/// Reads all servers concurrently, so that their timeouts do not add up.
 fn read_all(scripts: Vec<Script>) -> Result<(), TestCaseError> {
     let ends = runtime().block_on(join_all(scripts.into_iter().map(read)));
     ends.into_iter().try_for_each(judge)
@@ -179,18 +179,19 @@ proptest! {
     #![proptest_config(cases(8))]
 
     #[test]
-    fn whatever_a_server_sends_a_reading_ends(scripts in prop::collection::vec(spoiling(), 1..32)) {
+    fn a_read_returns_whatever_the_server_sends(scripts in prop::collection::vec(spoiling(), 1..32)) {
         read_all(scripts)?;
     }
 
     #[test]
-    fn odd_values_are_facts_or_an_error(scripts in prop::collection::vec(odd(), 1..32)) {
+    fn extreme_values_give_valid_facts_or_an_error(scripts in prop::collection::vec(odd(), 1..32)) {
         read_all(scripts)?;
     }
 }
 
 fn identity(mariadb: bool) -> Identity {
-    let facts = runtime().block_on(read(replica(mariadb))).expect("the honest server is read").facts;
+    let facts =
+        runtime().block_on(read(replica(mariadb))).expect("a server without faults can be read").facts;
     facts.identity
 }
 
@@ -243,11 +244,11 @@ async fn step(script: Script, identity: Identity, action: Action) -> StepEnd {
         let permit = Permit::new("7", 7, 1, tokio::time::Instant::now(), deadline);
         executor.run(&permit, &step, deadline).await
     };
-    timeout(DEADLINE, ends).await.expect("a step ends")
+    timeout(DEADLINE, ends).await.expect("the step returns")
 }
 
 #[test]
-fn whatever_a_server_sends_a_step_ends() {
+fn a_step_returns_whatever_the_server_sends() {
     let identities = [identity(false), identity(true)];
     let one = (any::<usize>(), 0..60_usize, prop::option::of(what()), cells());
     proptest!(cases(8), |(mariadb in any::<bool>(), steps in prop::collection::vec(one, 1..24))| {
@@ -263,15 +264,17 @@ fn whatever_a_server_sends_a_step_ends() {
     });
 }
 
-/// Each of these ended the process, the task, or the memory of a node once, or was believed.
+/// Without the session's checks, each of these would crash the node or a task, exhaust memory, or be accepted
+/// as valid.
 #[test]
-fn what_a_server_is_not_believed_has_a_name() {
+fn protocol_violations_give_specific_errors() {
     let runtime = runtime();
     let count = |columns: u64| [&[0xfe][..], &columns.to_le_bytes()].concat();
     let switch = |plugin: &str, data: &[u8]| [&[0xfe], plugin.as_bytes(), &[0], data].concat();
     let packet = |sequence: u8, payload: &[u8]| [&header(payload.len(), sequence)[..], payload].concat();
     let parsec = |factor: u8| [&[1, b'P', factor], &[7; 18][..]].concat();
-    // The greeting, the login, the settings; then an answer: its size, its two columns, its rows.
+    // Packets 0 to 2 are the greeting, the login and the session settings. A result set follows: its column
+    // count, two column definitions and its rows.
     let (answer, row_at) = (3, 6);
     let cases: Vec<(&str, usize, What, &str)> = vec![
         (
@@ -280,67 +283,77 @@ fn what_a_server_is_not_believed_has_a_name() {
             What::Payload(count(1 << 40)),
             "a result set of 1099511627776 columns",
         ),
-        ("more columns than numbers", answer, What::Payload(count(u64::MAX)), "columns"),
+        ("the largest possible column count", answer, What::Payload(count(u64::MAX)), "columns"),
         (
-            "an answer before the question",
+            "a result before any query",
             1,
             What::Raw([packet(2, &ok(0)), packet(1, &count(1 << 40))].concat()),
-            "more than was asked for",
+            "unexpected extra packet",
         ),
         ("an empty packet", answer, What::Payload(Vec::new()), "an empty packet"),
         ("an empty packet in the login", 1, What::Payload(Vec::new()), "an empty packet"),
-        ("endless rows", row_at, What::Endless(row(&[Some(b"x".to_vec()), None])), "sends more than"),
+        ("endless rows", row_at, What::Endless(row(&[Some(b"x".to_vec()), None])), "sent more than"),
         (
             "endless large rows",
             row_at,
             What::Endless(row(&[Some(vec![b'x'; 1 << 20]), None])),
             "longer than 32 MiB",
         ),
-        ("endless answers", answer, What::Endless(vec![0, 0, 0, 10, 0, 0, 0]), "sends more than"),
-        ("a file of ours", answer, What::Payload(b"\xfb/etc/passwd".to_vec()), "unexpected answer"),
+        ("endless results", answer, What::Endless(vec![0, 0, 0, 10, 0, 0, 0]), "sent more than"),
+        ("a LOCAL INFILE request", answer, What::Payload(b"\xfb/etc/passwd".to_vec()), "unexpected response"),
         ("a long error", answer, What::Payload(error(1227, "42000", &[b'x'; 60_000])), "xxx ..."),
-        ("an error that steers", answer, What::Payload(error(1227, "42000", b"\x1b[2J\n")), "\\u{1b}[2J"),
         (
-            "a password in clear",
+            "an error with terminal escapes",
+            answer,
+            What::Payload(error(1227, "42000", b"\x1b[2J\n")),
+            "\\u{1b}[2J",
+        ),
+        (
+            "a request for the cleartext password",
             1,
             What::Payload(switch("mysql_clear_password", b"")),
             "must be enabled on the client side",
         ),
-        ("an unknown plug-in", 1, What::Payload(switch(&"p".repeat(500), b"x")), "does not speak"),
+        ("an unknown plug-in", 1, What::Payload(switch(&"p".repeat(500), b"x")), "does not support"),
         (
-            "a nonce of nothing",
+            "an empty nonce",
             1,
             What::Payloads(vec![switch("caching_sha2_password", b""), vec![1, 4], b"\x01k".to_vec()]),
-            "make no sense",
+            "cannot parse",
         ),
         (
-            "a key that is none",
+            "an invalid public key",
             1,
             What::Payloads(vec![
                 switch("caching_sha2_password", &[7; 20]),
                 vec![1, 4],
                 b"\x01no key".to_vec(),
             ]),
-            "make no sense",
+            "cannot parse",
         ),
         (
-            "a switch and another",
+            "two authentication switches",
             1,
             What::Payloads(vec![switch("parsec", &[7; 32]), switch("parsec", &[7; 32])]),
-            "make no sense",
+            "cannot parse",
         ),
         (
             "a million rounds",
             1,
             What::Payloads(vec![switch("parsec", &[7; 32]), parsec(20)]),
-            "`parsec` with 1024 << 20 rounds",
+            "`parsec` login challenge with 1024 << 20 rounds",
         ),
         ("half a row", row_at, What::Half, "closed"),
         ("silence in the greeting", 0, What::Silence, "no greeting within"),
         ("silence in the login", 1, What::Silence, "no login within"),
         ("silence in an answer", answer, What::Silence, "no answer within"),
         ("silence in a row", row_at, What::HalfAndSilence, "no answer within"),
-        ("another greeting", 0, What::Payload(b"\x09old".to_vec()), "not a MySQL or MariaDB port"),
+        (
+            "an unsupported protocol version",
+            0,
+            What::Payload(b"\x09old".to_vec()),
+            "not a MySQL or MariaDB port",
+        ),
         (
             "an endless greeting",
             0,
@@ -348,24 +361,26 @@ fn what_a_server_is_not_believed_has_a_name() {
             "not a MySQL or MariaDB port",
         ),
     ];
-    for (name, from, what, wanted) in cases {
-        // What has no end is to reach its bound, not its deadline.
+    for (name, from, what, expected) in cases {
+        // An endless response must hit the size limit, so give it a timeout that cannot expire first.
         let within = if matches!(what, What::Endless(_)) { DEADLINE / 2 } else { WITHIN };
         let end = runtime.block_on(read_within(replica(false).but(from, what), within));
         let error = end.expect_err(name);
-        assert!(error.contains(wanted) && error.len() < 700, "{name}: {error}");
+        assert!(error.contains(expected) && error.len() < 700, "{name}: {error}");
     }
 }
 
 #[test]
-fn what_would_be_read_as_absence_is_an_error() {
+fn missing_results_and_values_are_errors() {
     let runtime = runtime();
-    for (answers_missing, wanted) in [((1, 1), "answers to"), ((1, 5), "answers to"), ((0, 1), "no answer")] {
+    for (answers_missing, expected) in
+        [((1, 1), "results for"), ((1, 5), "results for"), ((0, 1), "no result")]
+    {
         let cut = Script { answers_missing, ..replica(false) };
-        let error = runtime.block_on(read(cut)).expect_err("answers are missing");
-        assert!(error.contains(wanted), "{error}");
+        let error = runtime.block_on(read(cut)).expect_err("results are missing");
+        assert!(error.contains(expected), "{error}");
     }
-    for (line, wanted) in [
+    for (line, expected) in [
         ("server_uuid: 4f2aa85c-e60d-11f1-a68b-02fc00000001", "no server_uuid"),
         ("  server_id: 2", "no server_id"),
         ("  read_only: 1", "no read_only"),
@@ -374,27 +389,31 @@ fn what_would_be_read_as_absence_is_an_error() {
         let honest = replica(false);
         let (name, _) = line.trim().split_once(": ").unwrap();
         assert!(honest.answers.contains(line), "{line}");
-        for value in ["NULL", "nonsense of a liar"] {
+        for value in ["NULL", "not a valid value"] {
             let answers =
                 honest.answers.replace(line, &format!("{}: {value}", line.split_once(": ").unwrap().0));
             let end = runtime.block_on(read(Script { answers, ..honest.clone() }));
             match (name, value, end) {
-                // A channel without a source is none to the server either.
+                // The server itself treats a channel without a source host as not configured.
                 ("Source_Host", "NULL", Ok(reading)) => assert!(reading.facts.channels.is_empty()),
-                ("Source_Host", _, end) => assert!(end.unwrap_err().contains("for the source of a channel")),
-                ("read_only", "nonsense of a liar", Ok(reading)) => assert!(reading.facts.read_only),
-                (_, _, end) => assert!(end.as_ref().unwrap_err().contains(wanted), "{name} {value}: {end:?}"),
+                ("Source_Host", _, end) => {
+                    assert!(end.unwrap_err().contains("as the source of a replication channel"))
+                }
+                ("read_only", "not a valid value", Ok(reading)) => assert!(reading.facts.read_only),
+                (_, _, end) => {
+                    assert!(end.as_ref().unwrap_err().contains(expected), "{name} {value}: {end:?}")
+                }
             }
         }
     }
 }
 
 #[test]
-fn a_clock_that_was_set_back_is_no_heartbeat_of_now() {
+fn a_clock_set_back_does_not_make_a_heartbeat_look_recent() {
     let runtime = runtime();
     let honest = replica(false);
     let line = honest.answers.lines().find(|line| line.contains("age_us: ")).expect("a heartbeat").to_owned();
-    for (age, wanted) in [
+    for (age, expected) in [
         ("443000", Some(443)),
         ("-20000", Some(0)),
         ("-3600000000", None),
@@ -402,14 +421,15 @@ fn a_clock_that_was_set_back_is_no_heartbeat_of_now() {
         ("x", None),
     ] {
         let answers = honest.answers.replace(&line, &format!("age_us: {age}"));
-        let reading = runtime.block_on(read(Script { answers, ..honest.clone() })).expect("it is read");
-        assert_eq!(reading.facts.channels[0].heartbeat_age_ms, wanted, "{age}");
+        let reading =
+            runtime.block_on(read(Script { answers, ..honest.clone() })).expect("the server can be read");
+        assert_eq!(reading.facts.channels[0].heartbeat_age_ms, expected, "{age}");
     }
 }
 
-/// A prober whose server spoke nonsense goes on, and hears it when it speaks sense.
+/// A prober keeps running after protocol violations, and reports the server again once it behaves.
 #[test]
-fn a_prober_outlives_nonsense() {
+fn a_prober_recovers_from_protocol_violations() {
     runtime().block_on(async {
         for (from, what) in [
             (1, What::Payloads(vec![[&[0xfe], &b"parsec"[..], &[0], &[7; 32]].concat(); 2])),
@@ -419,19 +439,21 @@ fn a_prober_outlives_nonsense() {
         ] {
             let script = Script { well_from: 3, ..replica(false).but(from, what.clone()) };
             let server = Server::start(script).await;
-            let (events, mut told) = mpsc::channel(64);
+            let (events, mut received) = mpsc::channel(64);
             let address = Address::new("127.0.0.1", server.address.port());
             let settings = ProbeSettings { interval: Duration::from_millis(50), ..ProbeSettings::default() };
             let _prober =
                 probe::spawn(ProbeTarget { server: None, address }, account().into(), 1, settings, events);
             let answered = async {
-                while let Some(event) = told.recv().await {
+                while let Some(event) = received.recv().await {
                     if matches!(event.outcome, Outcome::Answered { .. }) {
                         return;
                     }
                 }
             };
-            timeout(DEADLINE, answered).await.unwrap_or_else(|_| panic!("never heard again after {what:?}"));
+            timeout(DEADLINE, answered)
+                .await
+                .unwrap_or_else(|_| panic!("no successful probe after {what:?}"));
         }
     });
 }

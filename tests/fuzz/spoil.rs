@@ -1,7 +1,8 @@
-//! How many cases, from which seed, and how valid bytes are spoilt. Shared by everything that fuzzes.
+//! Shared fuzzing helpers: the number of cases, the seed, and generators of corrupt bytes and edge-case
+//! values.
 //!
-//! By default the same few cases on every run. `QUORATE_FUZZ=100` takes a hundred times as many, `QUORATE_FUZZ_SEED=7`
-//! others; a failure prints the smallest input that shows it.
+//! By default every run uses the same few cases. `QUORATE_FUZZ=100` runs a hundred times as many, and
+//! `QUORATE_FUZZ_SEED=7` selects different ones. A failure prints the smallest input that reproduces it.
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
@@ -10,7 +11,7 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().expect("a whole number"))
 }
 
-/// So many cases, or as many times more as is asked for.
+/// Returns a proptest configuration with `cases` cases, multiplied by `QUORATE_FUZZ`.
 pub fn cases(cases: u32) -> Config {
     let factor = number("QUORATE_FUZZ").map_or(1, |factor| u32::try_from(factor).expect("a factor"));
     let seed = RngSeed::Fixed(number("QUORATE_FUZZ_SEED").unwrap_or(2));
@@ -24,32 +25,33 @@ pub fn cases(cases: u32) -> Config {
     }
 }
 
-/// One way to spoil bytes; places are taken modulo the length.
+/// One way to corrupt bytes. The first field is an offset, taken modulo the length.
 #[derive(Debug, Clone)]
 pub enum Spoil {
-    /// A bit is turned.
+    /// Flips one bit.
     Flip(usize, u8),
-    /// A byte becomes another.
+    /// Overwrites one byte.
     Set(usize, u8),
-    /// A number in the bytes becomes an absurd one: eight equal bytes.
+    /// Overwrites eight bytes with the same value, which turns a number into an extreme one.
     Fill(usize, u8),
-    /// The rest is missing.
+    /// Truncates at the offset.
     Cut(usize),
-    /// A piece is missing.
+    /// Removes a range of the given length.
     Drop(usize, usize),
-    /// A piece is there twice.
+    /// Duplicates a range of the given length.
     Double(usize, usize),
-    /// Bytes that do not belong there.
+    /// Inserts bytes.
     Insert(usize, Vec<u8>),
 }
 
-/// Any of them. Bytes with a meaning in MessagePack, Protobuf and MySQL's protocol are more frequent.
+/// Generates a corruption, favouring bytes that have a meaning in MessagePack, Protobuf or the MySQL
+/// protocol.
 pub fn spoil() -> impl Strategy<Value = Spoil> {
-    let telling = prop::sample::select(vec![
+    let significant = prop::sample::select(vec![
         0x00, 0x01, 0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xc0, 0xc1, 0xc4, 0xc6, 0xcb, 0xcf, 0xd3, 0xd9, 0xdb,
         0xdc, 0xdd, 0xde, 0xdf, 0xfb, 0xfc, 0xfd, 0xfe, 0xff,
     ]);
-    let byte = prop_oneof![any::<u8>(), telling];
+    let byte = prop_oneof![any::<u8>(), significant];
     prop_oneof![
         4 => (any::<usize>(), 0..8_u8).prop_map(|(at, bit)| Spoil::Flip(at, bit)),
         4 => (any::<usize>(), byte.clone()).prop_map(|(at, byte)| Spoil::Set(at, byte)),
@@ -62,36 +64,37 @@ pub fn spoil() -> impl Strategy<Value = Spoil> {
 }
 
 impl Spoil {
-    /// Does it.
+    /// Corrupts `bytes` in place.
     pub fn apply(&self, bytes: &mut Vec<u8>) {
         let length = bytes.len();
         let at = |at: usize| if length == 0 { 0 } else { at % length };
         match self {
-            Spoil::Insert(place, more) => drop(bytes.splice(at(*place)..at(*place), more.iter().copied())),
+            Spoil::Insert(offset, more) => drop(bytes.splice(at(*offset)..at(*offset), more.iter().copied())),
             _ if length == 0 => {}
-            Spoil::Flip(place, bit) => bytes[at(*place)] ^= 1 << bit,
-            Spoil::Set(place, byte) => bytes[at(*place)] = *byte,
-            Spoil::Fill(place, byte) => {
-                let from = at(*place);
+            Spoil::Flip(offset, bit) => bytes[at(*offset)] ^= 1 << bit,
+            Spoil::Set(offset, byte) => bytes[at(*offset)] = *byte,
+            Spoil::Fill(offset, byte) => {
+                let from = at(*offset);
                 let upto = length.min(from + 8);
                 bytes[from..upto].fill(*byte);
             }
-            Spoil::Cut(place) => bytes.truncate(at(*place)),
-            Spoil::Drop(place, count) => drop(bytes.drain(at(*place)..length.min(at(*place) + count))),
-            Spoil::Double(place, count) => {
-                let piece = bytes[at(*place)..length.min(at(*place) + count)].to_vec();
-                bytes.splice(at(*place)..at(*place), piece);
+            Spoil::Cut(offset) => bytes.truncate(at(*offset)),
+            Spoil::Drop(offset, count) => drop(bytes.drain(at(*offset)..length.min(at(*offset) + count))),
+            Spoil::Double(offset, count) => {
+                let piece = bytes[at(*offset)..length.min(at(*offset) + count)].to_vec();
+                bytes.splice(at(*offset)..at(*offset), piece);
             }
         }
     }
 }
 
-/// A few of them.
+/// Generates one to five corruptions.
 pub fn spoils() -> impl Strategy<Value = Vec<Spoil>> {
     prop::collection::vec(spoil(), 1..6)
 }
 
-/// Texts that are no names: empty, long, with characters that steer a terminal or mean something to a parser.
+/// Generates edge-case strings: empty, very long, or with terminal escapes or characters that are special to
+/// a parser.
 pub fn odd_text() -> impl Strategy<Value = String> {
     prop_oneof![
         4 => prop::sample::select(vec![
@@ -107,7 +110,7 @@ pub fn odd_text() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Numbers at whose edges arithmetic fails.
+/// Generates numbers, favouring those at which arithmetic overflows.
 pub fn odd_number() -> impl Strategy<Value = u64> {
     prop_oneof![
         prop::sample::select(vec![

@@ -1,5 +1,5 @@
-//! Texts: GTID sets and positions, a node's file, policy documents, addresses, versions, times of the command line,
-//! recorded answers of servers with odd values in them.
+//! Fuzzes the text parsers: GTID sets and positions, the node's configuration file, policy documents,
+//! addresses, versions, command-line durations, and recorded server responses.
 
 use std::path::Path;
 
@@ -37,7 +37,7 @@ fn spoil_text(text: &str, spoils: &[Spoil]) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// A set as a server prints it, of up to `most` intervals.
+/// Formats a GTID set as a server prints it, with one interval or position for each pair of numbers.
 fn gtids(flavor: Flavor, numbers: &[(u64, u64)]) -> String {
     let item = |(n, (a, more)): (usize, &(u64, u64))| match flavor {
         Flavor::MySql => format!("{}:{a}-{}", UUIDS[n % 2], a.saturating_add(*more)),
@@ -74,7 +74,7 @@ password_env = "REPL"
 client_connections = 100
 "#;
 
-/// Recorded answers, by file name.
+/// Returns the flavor, version and text of each recording in `tests/answers`, sorted by file name.
 pub fn recorded() -> Vec<(Flavor, String, String)> {
     let folder = format!("{}/tests/answers", env!("CARGO_MANIFEST_DIR"));
     let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -88,7 +88,7 @@ pub fn recorded() -> Vec<(Flavor, String, String)> {
     files.iter().map(read).collect()
 }
 
-/// What is done to one line of recorded answers.
+/// A change to one line of a recording.
 #[derive(Debug, Clone)]
 enum Line {
     Value(usize, String),
@@ -109,9 +109,9 @@ fn line() -> impl Strategy<Value = Line> {
     ]
 }
 
-fn with_odd_lines(text: &str, odd: &[Line]) -> String {
+fn with_odd_lines(text: &str, mutations: &[Line]) -> String {
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
-    for change in odd {
+    for change in mutations {
         let valued: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].contains(": ")).collect();
         let Some(at) = (!valued.is_empty()).then_some(|n: &usize| valued[n % valued.len()]) else { continue };
         let parts = |line: &str| line.split_once(": ").map(|(a, b)| (a.to_owned(), b.to_owned())).unwrap();
@@ -126,10 +126,10 @@ fn with_odd_lines(text: &str, odd: &[Line]) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Whatever facts say can be kept, sent to other nodes, and shown.
+/// Asserts that the facts survive serialization and are safe to print.
 fn facts_are_fit(facts: &ServerFacts) {
     let bytes = rmp_serde::to_vec_named(facts).unwrap();
-    assert_eq!(&rmp_serde::from_slice::<ServerFacts>(&bytes).expect("facts can be sent"), facts);
+    assert_eq!(&rmp_serde::from_slice::<ServerFacts>(&bytes).expect("the facts deserialize"), facts);
     let _ = (facts.writable(), facts.in_hand());
     let mut shown = vec![facts.identity.to_string(), facts.version.to_string()];
     shown.extend(facts.reports_as.iter().map(ToString::to_string));
@@ -172,7 +172,7 @@ proptest! {
     }
 
     #[test]
-    fn a_nodes_file(spoils in spoils(), odd in odd_text(), line in any::<usize>()) {
+    fn configuration_files(spoils in spoils(), odd in odd_text(), line in any::<usize>()) {
         let file = Path::new("quorate.toml");
         let lines: Vec<&str> = FILE.lines().filter(|line| line.contains('=')).collect();
         let (key, value) = lines[line % lines.len()].split_once('=').unwrap();
@@ -193,10 +193,10 @@ proptest! {
     #[test]
     fn policy_documents(spoils in spoils(), odds in odds()) {
         let document = serde_json::to_string(&Policy::default()).unwrap();
-        let spoilt = serde_json::from_str::<Policy>(&spoil_text(&document, &spoils)).ok();
-        for policy in [spoilt, changed(&Policy::default(), &odds)].into_iter().flatten() {
+        let corrupted = serde_json::from_str::<Policy>(&spoil_text(&document, &spoils)).ok();
+        for policy in [corrupted, changed(&Policy::default(), &odds)].into_iter().flatten() {
             match policy.check() {
-                // What is accepted can be added to a time, and doubled.
+                // An accepted policy must not overflow when its intervals are doubled and added.
                 Ok(()) => prop_assert!(policy.silence_ms.checked_add(2 * policy.primary_probe_interval_ms).is_some()),
                 Err(why) => prop_assert!(why.contains("policy key `"), "{}", why),
             }
@@ -216,12 +216,12 @@ proptest! {
         }
         let _ = text.parse::<Version>();
         near(&text, [other.clone(), text.clone()].into_iter());
-        let tamed = tame(&text, 50);
-        prop_assert!(tamed.chars().all(is_plain) && tamed.chars().count() <= 50 * 10 + 4);
+        let sanitized = tame(&text, 50);
+        prop_assert!(sanitized.chars().all(is_plain) && sanitized.chars().count() <= 50 * 10 + 4);
     }
 
     #[test]
-    fn times_of_the_command_line(number in any::<u64>(), unit in "[a-z]{0,3}", odd in odd_text()) {
+    fn command_line_durations(number in any::<u64>(), unit in "[a-z]{0,3}", odd in odd_text()) {
         for text in [format!("{number}{unit}"), odd] {
             let _ = Cli::try_parse_from(["quorate", "--timeout", &text, "clusters"]);
             let _ = Cli::try_parse_from(["quorate", "downtime", "db1:3306", "--for", &text, "--why", "w"]);
@@ -230,7 +230,7 @@ proptest! {
     }
 
     #[test]
-    fn recorded_answers_with_odd_lines(which in any::<usize>(), odd in prop::collection::vec(line(), 1..6)) {
+    fn recorded_responses_with_mutated_lines(which in any::<usize>(), odd in prop::collection::vec(line(), 1..6)) {
         let all = recorded();
         let (flavor, version, text) = &all[which % all.len()];
         if let Ok(facts) = parse_recorded(*flavor, version, &with_odd_lines(text, &odd)) {
@@ -239,7 +239,7 @@ proptest! {
     }
 }
 
-/// Bounded in time and memory: two sets of a million intervals, of which each second is the other's.
+/// Set operations on two interleaved sets of a million intervals must not take quadratic time or memory.
 #[test]
 fn a_million_intervals_are_compared_in_one_pass() {
     let text = |offset: u64| {

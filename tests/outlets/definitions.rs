@@ -1,4 +1,4 @@
-//! Commands, webhooks and stores as a node's file defines them, against mocks on loopback.
+//! Tests commands, webhooks and stores, as defined in a node's configuration file, against mocks on loopback.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -154,7 +154,7 @@ async fn the_shipped_examples_send_what_slack_and_pagerduty_require() {
 }
 
 #[test]
-fn a_setting_that_would_have_no_effect_is_refused_without_quoting_the_url() {
+fn an_ineffective_setting_is_rejected_without_quoting_the_url() {
     for (definition, expected) in [
         ("webhooks.a.url = 'https://h/s3cret#x'", "`#`"),
         ("webhooks.a = { url = 'http://h/s3cret', ca = 'password' }", "https://"),
@@ -172,7 +172,7 @@ fn a_setting_that_would_have_no_effect_is_refused_without_quoting_the_url() {
 }
 
 #[tokio::test]
-async fn a_value_in_a_shell_script_stays_text_and_output_keeps_no_token() {
+async fn script_values_are_not_evaluated_and_tokens_in_output_are_masked() {
     let script =
         r#"commands.a = ["/bin/sh", "-c", "echo {text} $PWD $CARGO_PKG_NAME https://h/s3cret; exit 1"]"#;
     let here = std::env::current_dir().unwrap();

@@ -1,11 +1,13 @@
-"""A client in another language, from the published protos alone.
+"""An end-to-end test client in Python, built only from the published .proto files.
 
     python client.py ENDPOINT SEED [--ca FILE --cert FILE --key FILE --name NAME]
 
-ENDPOINT is the client port of any node, SEED any server of a topology with at least one replica. The client discovers
-the topology, watches, triggers a failover, follows it to its end, acknowledges it, and resumes its watch; it checks
-what it sees on the way. It changes who is primary. The last line of its output is a JSON object; exit 0 if all held,
-1 if something did not (the object says what), 2 if nobody could be reached.
+ENDPOINT is the client port of any node. SEED is any server of a topology with at least one replica. The client
+discovers the topology, watches events, triggers a failover, waits for it to finish, acknowledges it, and resumes its
+watch, checking each response. Note that this replaces the cluster's primary.
+
+The last line of output is a JSON object. The exit code is 0 if all checks passed, 1 if one failed (the object says
+which), and 2 if the endpoint could not be reached.
 """
 
 import argparse
@@ -44,7 +46,7 @@ def stubs(folder):
 
 
 class Wrong(Exception):
-    """Something is not as the protos promise."""
+    """The API did not behave as the .proto files document."""
 
 
 def check(holds, what):
@@ -53,7 +55,7 @@ def check(holds, what):
 
 
 def reason_of(error):
-    """Reason and metadata from google.rpc.ErrorInfo."""
+    """Returns the reason and metadata from the error's google.rpc.ErrorInfo."""
     status = rpc_status.from_call(error)
     for detail in status.details if status else []:
         info = error_details_pb2.ErrorInfo()
@@ -63,7 +65,7 @@ def reason_of(error):
 
 
 class Watcher:
-    """Reads batches in a thread; remembers events and the cursor."""
+    """Reads event batches in a background thread, and keeps the events and the cursor."""
 
     def __init__(self, v1, channel, from_index=0):
         self.queue = queue.Queue()
@@ -95,7 +97,7 @@ class Watcher:
                 raise Wrong(f"no event in {PATIENCE_S} s: {what}") from None
             if isinstance(batch, grpc.RpcError):
                 raise Wrong(f"the watch ended while waiting for {what}: {batch.details()}")
-            check(batch.next_index >= self.next_index, "the cursor goes back")
+            check(batch.next_index >= self.next_index, "the cursor moved backwards")
             self.next_index = batch.next_index
             self.events.extend(batch.events)
 
@@ -110,7 +112,7 @@ def open_channel(args):
 
 
 def discover(v1, channel, seed):
-    """The same request id twice is one discovery."""
+    """Discovers the topology, and checks that repeating the request id returns the same cluster."""
     topology = v1["topology_grpc"].TopologyStub(channel)
     request = v1["topology"].DiscoverRequest(address=seed, request_id=str(uuid.uuid4()), by="python")
     first = topology.Discover(request, timeout=PATIENCE_S)
@@ -121,7 +123,7 @@ def discover(v1, channel, seed):
 
 
 def look(v1, channel, cluster):
-    """The cluster once every member has been seen by a node."""
+    """Waits until the cluster has a primary and every member is healthy, and returns it."""
     topology = v1["topology_grpc"].TopologyStub(channel)
     request = v1["topology"].GetClusterRequest(cluster=cluster)
     deadline = time.monotonic() + PATIENCE_S
@@ -129,12 +131,12 @@ def look(v1, channel, cluster):
         found = topology.GetCluster(request, timeout=PATIENCE_S)
         if found.primary and all(m.status == "ok" for m in found.members):
             return found
-        check(time.monotonic() < deadline, f"not all is well: {[(m.address, m.status) for m in found.members]}")
+        check(time.monotonic() < deadline, f"not all members are healthy: {[(m.address, m.status) for m in found.members]}")
         time.sleep(0.2)
 
 
 def wrong_name(v1, channel):
-    """Errors have a canonical code and a reason."""
+    """Checks that an unknown cluster gives the canonical gRPC code and a reason."""
     topology = v1["topology_grpc"].TopologyStub(channel)
     try:
         topology.GetCluster(v1["topology"].GetClusterRequest(cluster="no-such-cluster"), timeout=PATIENCE_S)
@@ -147,13 +149,13 @@ def wrong_name(v1, channel):
 
 
 def fail_over(v1, channel, cluster):
-    """Plans, starts (twice, with one id), waits for the end."""
+    """Plans a failover, starts it twice with one request id, and waits for it to finish."""
     recovery = v1["recovery_grpc"].RecoveryStub(channel)
     pb = v1["recovery"]
     waive = [pb.WAIVER_VERDICT, pb.WAIVER_BLOCK, pb.WAIVER_LOSS]
     dry = pb.FailoverRequest(cluster=cluster, waive=waive, validate_only=True, by="python")
     plan = recovery.Failover(dry, timeout=PATIENCE_S).plan
-    check(plan.new_primary, f"nobody can be promoted: {[(c.address, c.why) for c in plan.considered]}")
+    check(plan.new_primary, f"no replica can be promoted: {[(c.address, c.why) for c in plan.considered]}")
     request = pb.FailoverRequest(cluster=cluster, waive=waive, request_id=str(uuid.uuid4()), by="python")
     started = recovery.Failover(request, timeout=PATIENCE_S).recovery
     again = recovery.Failover(request, timeout=PATIENCE_S).recovery
@@ -161,11 +163,11 @@ def fail_over(v1, channel, cluster):
     deadline = time.monotonic() + PATIENCE_S
     record = started
     while record.state == pb.RECOVERY_STATE_RUNNING:
-        check(time.monotonic() < deadline, f"recovery {started.id} does not end")
+        check(time.monotonic() < deadline, f"recovery {started.id} did not finish in time")
         record = recovery.WaitRecovery(pb.WaitRecoveryRequest(recovery=started.id, timeout_ms=5000), timeout=PATIENCE_S)
-    check(record.state == pb.RECOVERY_STATE_SUCCEEDED, f"recovery {record.id} ended otherwise: {record.reason}")
+    check(record.state == pb.RECOVERY_STATE_SUCCEEDED, f"recovery {record.id} did not succeed: {record.reason}")
     check(record.new_primary not in ("", record.old_primary), "the primary did not change")
-    check(record.requested_by.startswith("python") and record.kind == pb.KIND_FORCED, "it does not say who asked")
+    check(record.requested_by.startswith("python") and record.kind == pb.KIND_FORCED, "wrong requester or kind")
     return record
 
 
@@ -173,18 +175,18 @@ def acknowledge(v1, channel, record):
     recovery = v1["recovery_grpc"].RecoveryStub(channel)
     pb = v1["recovery"]
     request = pb.AcknowledgeRequest(
-        recovery=record.id, comment="the client's own", request_id=str(uuid.uuid4()), by="python"
+        recovery=record.id, comment="acknowledged by the test client", request_id=str(uuid.uuid4()), by="python"
     )
     done = recovery.Acknowledge(request, timeout=PATIENCE_S)
     check(list(done.acknowledged) == [record.id], f"acknowledged {list(done.acknowledged)}")
     again = recovery.Acknowledge(request, timeout=PATIENCE_S)
-    check(list(again.acknowledged) == [record.id], "a repetition got another answer")
+    check(list(again.acknowledged) == [record.id], "a repeated request got a different response")
     after = recovery.GetRecovery(pb.GetRecoveryRequest(recovery=record.id), timeout=PATIENCE_S)
-    check(after.acknowledged.by == "python", "it does not say who acknowledged")
+    check(after.acknowledged.by == "python", "the record does not name the user that acknowledged it")
 
 
 def resume(v1, channel, watcher, record):
-    """Broken in the middle and resumed: the rest, without a gap and without a repetition."""
+    """Checks that a watch resumed in the middle delivers the remaining events without gaps or duplicates."""
     mine = [e for e in watcher.events if e.recovery == record.id]
     middle = mine[len(mine) // 2].index
     second = Watcher(v1, channel, from_index=middle)
@@ -213,7 +215,7 @@ def run(args, v1):
     resume(v1, channel, watcher, record)
     topology = v1["topology_grpc"].TopologyStub(channel)
     after = topology.GetCluster(v1["topology"].GetClusterRequest(cluster=cluster), timeout=PATIENCE_S)
-    check(after.primary == record.new_primary, f"the cluster's record says {after.primary}")
+    check(after.primary == record.new_primary, f"the cluster's recorded primary is {after.primary}")
     check(after.primary_epoch == before.primary_epoch + 1, "the primary epoch did not go up by one")
     return 0, {
         "cluster": cluster,
