@@ -1,4 +1,4 @@
-//! Running the statements of sessions, one after another, each until it ends or must wait.
+//! Executes each session's statements in order, each until it completes or must wait.
 
 use std::sync::Arc;
 
@@ -12,13 +12,11 @@ use super::{
     statement::{Answer, BackupLock, Profile, Reply, SqlError, Statement, code},
 };
 
-/// What a statement came to, for now.
+/// The result of running or resuming a statement.
 pub(super) enum Turn {
-    /// It is done.
     Done(Reply),
-    /// It failed: the batch ends here.
+    /// The statement failed, which ends the batch.
     Fail(SqlError),
-    /// It waits.
     Wait(Wait),
 }
 
@@ -31,7 +29,7 @@ pub(super) fn fail(code: u16, message: impl Into<String>) -> Turn {
 }
 
 impl SimServer {
-    /// Lets every session go on as far as it can.
+    /// Runs every session until all are idle or waiting.
     pub(super) fn run_sessions(&mut self, now_ms: u64) {
         if !self.runs() || self.process != Process::Up {
             return;
@@ -40,7 +38,7 @@ impl SimServer {
         loop {
             let mut moved = false;
             let mut from = 0;
-            // Most hold a connection and do nothing.
+            // Most sessions are idle.
             while let Some((&id, _)) = self.sessions.range(from..).find(|(_, session)| session.has_work()) {
                 from = id + 1;
                 moved |= self.run_session(id, now_ms);
@@ -51,7 +49,7 @@ impl SimServer {
         }
     }
 
-    /// Whether anything changed.
+    /// Runs one session and returns whether it made progress.
     fn run_session(&mut self, id: u64, now_ms: u64) -> bool {
         let mut moved = false;
         loop {
@@ -75,7 +73,7 @@ impl SimServer {
         moved
     }
 
-    /// One statement of that session, begun or resumed; whether it ended.
+    /// Starts or resumes the session's current statement, and returns whether it ended.
     fn turn(&mut self, id: u64, now_ms: u64) -> bool {
         let Some(session) = self.sessions.get_mut(&id) else { return false };
         let Some(running) = session.running.as_mut() else { return false };
@@ -106,7 +104,7 @@ impl SimServer {
         self.settle_turn(id, turn, limit, now_ms)
     }
 
-    /// Remembers what the executor's sessions have brought about.
+    /// Records a statement that an executor session completed, if recording is on.
     fn spy(&mut self, id: u64, statement: &Statement, turn: &Turn) {
         let executor = self.sessions.get(&id).is_some_and(|session| session.account == Account::Executor);
         if let (Some(spied), Turn::Done(_), true) = (&mut self.spied, turn, executor) {
@@ -156,7 +154,7 @@ impl SimServer {
         }
     }
 
-    /// A waiting statement is told to end: by KILL, by KILL QUERY, or by its time limit.
+    /// Interrupts a waiting statement after KILL, KILL QUERY or its time limit.
     fn interrupt(&mut self, id: u64, statement: &Statement, wait: Wait, why: u16, now_ms: u64) -> Turn {
         match (wait, self.flavor()) {
             // Measured on MariaDB 10.11: KILL QUERY acknowledges the unreplicated write; KILL CONNECTION releases it.
@@ -267,18 +265,18 @@ impl SimServer {
         ok()
     }
 
-    fn is_it(&self, wished: &quorate::model::server::Identity) -> bool {
+    fn is_it(&self, expected: &quorate::model::server::Identity) -> bool {
         let own = self.spec.identity();
-        wished.server_id == own.server_id
-            && (wished.server_uuid.is_none() || wished.server_uuid == own.server_uuid)
-            && (wished.server_uid.is_none() || wished.server_uid == own.server_uid)
+        expected.server_id == own.server_id
+            && (expected.server_uuid.is_none() || expected.server_uuid == own.server_uuid)
+            && (expected.server_uid.is_none() || expected.server_uid == own.server_uid)
     }
 
     fn has_applied(&self, set: &quorate::model::gtid::GtidSet) -> bool {
         self.log.executed_as_read().contains(set)
     }
 
-    /// Takes a mark; who has it otherwise.
+    /// Takes a named lock. Returns the holder if another session has it.
     fn take_mark(&mut self, id: u64, mark: &str) -> Option<u64> {
         match self.mark_holder(mark) {
             Some(holder) if holder != id => Some(holder),
@@ -303,7 +301,7 @@ impl SimServer {
         chosen.map(|session| session.listed(self.flavor(), now_ms)).collect()
     }
 
-    /// Where the server shows them at all: MySQL with performance_schema.
+    /// Returns the sessions that hold table locks. Only MySQL with performance_schema shows them.
     fn table_lockers(&self, now_ms: u64) -> Vec<super::statement::Client> {
         match self.flavor() {
             Flavor::MySql if self.spec.performance_schema => {
@@ -318,7 +316,7 @@ impl SimServer {
         let account = |id: u64| self.sessions.get(&id).map(|session| session.account);
         let ours = account(killer) != Some(Account::Admin);
         match account(target) {
-            // An operator's account has SYSTEM_USER, Quorate's has not.
+            // An operator's account has SYSTEM_USER, and Quorate's does not.
             Some(Account::Admin) if ours && self.flavor() == Flavor::MySql => {
                 Err(SqlError::new(code::NOT_OWNER, format!("You are not owner of thread {target}")))
             }
@@ -341,7 +339,7 @@ impl SimServer {
         }
     }
 
-    /// Cuts a session's client off; the session ends when its statement can.
+    /// Disconnects a session's client. The session ends once its statement can be interrupted.
     pub(super) fn cut(&mut self, target: u64, why: &str) {
         let Some(session) = self.sessions.get_mut(&target) else { return };
         if session.killed {
@@ -368,7 +366,7 @@ impl SimServer {
         }
     }
 
-    /// A write: held up, refused, written, acknowledged.
+    /// Starts or resumes a write statement.
     fn write(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Turn {
         match wait {
             Some(Wait::Ack(index, since)) => return self.acknowledge(index, since),
@@ -408,7 +406,8 @@ impl SimServer {
         }
     }
 
-    /// A new write behind a switch that is about to be thrown or another session's table lock, or refused.
+    /// Returns a wait if a new write is blocked by a pending read-only switch or a lock, or an error if the
+    /// server is read-only.
     fn held_up(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Option<Turn> {
         let session = self.sessions.get(&id)?;
         let others = || self.sessions.values().filter(|other| other.id != id);
@@ -436,7 +435,7 @@ impl SimServer {
         })
     }
 
-    /// Writes the binlog, and waits for acknowledgements where it must.
+    /// Writes the transaction to the binlog and waits for semi-sync acknowledgements if required.
     fn commit(&mut self, id: u64, statement: &Statement, now_ms: u64) -> Turn {
         let payload = match statement {
             Statement::Insert(row) => Payload::Rows(vec![*row]),
@@ -460,7 +459,8 @@ impl SimServer {
         let index = self.log.write(payload, now_ms);
         self.facts_stale = true;
         if self.flavor() == Flavor::MariaDb {
-            // Its default is AFTER_COMMIT: readers see what waits. MySQL's is AFTER_SYNC: they do not.
+            // MariaDB defaults to AFTER_COMMIT, so readers see a waiting commit. With MySQL's AFTER_SYNC they
+            // do not.
             self.log.commit(index);
         }
         self.acknowledge(index, now_ms)
@@ -475,7 +475,8 @@ impl SimServer {
         ok()
     }
 
-    /// An account is being created and its commit waits: it holds the lock that a login takes.
+    /// Returns whether logins hang because a `CREATE USER` waits for its commit while holding the lock that
+    /// they need.
     pub(super) fn login_hangs(&self) -> bool {
         self.sessions.values().any(|session| {
             matches!(session.statement(), Some(Statement::CreateUser)) && session.wait().is_some()

@@ -1,5 +1,5 @@
-//! What the real reader would make of this server's answers. Built when asked for; kept until something changes, with
-//! only ages and counts renewed.
+//! The facts that the product's probe would read from a simulated server. They are built on demand and cached
+//! until something changes. Only ages and counters are refreshed on each read.
 
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ use super::{
     server::SimServer,
 };
 
-/// Unix seconds at the fleet's zero.
+/// Unix time at simulated time zero.
 const EPOCH_S: u64 = 1_700_000_000;
-/// Where the first event of a binlog stands, and how long a transaction is there.
+/// Offset of the first event in a binlog, and the size of each transaction.
 const BINLOG_HEAD: u64 = 158;
 const TRANSACTION: u64 = 300;
-/// How long those have been up that were there at the beginning, seconds.
+/// Initial uptime of the servers.
 const OLD_S: u64 = 86_400;
 
 impl SimServer {
-    /// The facts now.
+    /// Returns the server's current facts.
     pub fn read_facts(&mut self, inventory: bool, now_ms: u64) -> Arc<ServerFacts> {
         self.channels.iter_mut().for_each(|channel| channel.flow.settle(now_ms));
         let mut facts = match self.fresh_facts() {
@@ -37,7 +37,7 @@ impl SimServer {
             }
         }
         let uptime_s = (EPOCH_S + now_ms / 1000).saturating_sub(self.started_at_s());
-        // Nobody asks how old an old one is exactly.
+        // The exact uptime of a long-running server is never used, so the cached facts are not copied for it.
         if facts.uptime_s.is_none_or(|shown| shown != uptime_s && shown < OLD_S) {
             Arc::make_mut(&mut facts).uptime_s = Some(uptime_s);
         }
@@ -51,7 +51,7 @@ impl SimServer {
         facts
     }
 
-    /// Those that were there at the beginning have been up for a day.
+    /// Returns the Unix start time. Servers that never restarted started a day before the run.
     fn started_at_s(&self) -> u64 {
         match self.started_ms {
             0 => EPOCH_S - OLD_S,
@@ -133,7 +133,7 @@ fn position(transactions: usize) -> (String, u64) {
     ("binlog.000001".to_owned(), BINLOG_HEAD + transactions as u64 * TRANSACTION)
 }
 
-/// What of a channel does not change with time.
+/// Returns the channel facts that do not depend on the current time.
 fn shown(flavor: Flavor, channel: &Channel) -> facts::Channel {
     let seen = channel.seen.as_ref();
     facts::Channel {
@@ -164,17 +164,18 @@ fn shown(flavor: Flavor, channel: &Channel) -> facts::Channel {
     }
 }
 
-/// What does.
+/// Refreshes the channel facts that depend on the current time.
 fn renew(flavor: Flavor, shown: &mut facts::Channel, channel: &Channel, now_ms: u64) {
     shown.heartbeats = Some(channel.flow.count);
     if flavor == Flavor::MySql {
-        // Before the first one the server shows a timestamp of zero, whose age is NULL.
+        // Before the first heartbeat the server shows a zero timestamp, whose age is NULL.
         shown.heartbeat_age_ms = channel.flow.last_ms.map(|last| now_ms.saturating_sub(last));
     }
     shown.lag_s = lag(flavor, channel, now_ms);
 }
 
-/// Seconds behind: NULL without an applier; on MariaDB without a connection too, on MySQL only when all is applied.
+/// Returns `Seconds_Behind_Source`. It is NULL if the applier is stopped. Without a connection it is NULL on
+/// MariaDB, and on MySQL once the relay log is applied.
 fn lag(flavor: Flavor, channel: &Channel, now_ms: u64) -> Option<u64> {
     let connected = matches!(channel.receiver, Receiver::Running(_));
     if !channel.applier_running || (flavor == Flavor::MariaDb && !connected) {

@@ -1,4 +1,4 @@
-//! What can be done to a server from outside. Each takes effect at `now_ms`.
+//! Faults and manual interventions on a simulated server. Each takes effect at `now_ms`.
 
 use super::{
     Fleet, Item,
@@ -14,18 +14,17 @@ use super::{
 pub enum Kill {
     /// SIGKILL: the kernel closes its sockets and keeps what was written.
     Process,
-    /// The machine goes dark: nobody is told, and nothing answers there until it is lit again.
+    /// The machine dies: peers are not notified, and nothing responds until it restarts.
     Machine,
-    /// The power fails: as before, and what was written in the last so many milliseconds is gone where it was not
-    /// flushed (`sync_binlog` other than 1).
+    /// Like `Machine`, and recent writes are lost unless `sync_binlog` is 1.
     Power {
-        /// Milliseconds.
+        /// Writes from the last this many milliseconds are lost.
         lost_ms: u64,
     },
 }
 
 impl Fleet {
-    /// The server's process ends.
+    /// Kills the server's process.
     pub fn kill(&mut self, no: ServerNo, how: Kill, now_ms: u64) {
         self.pass(now_ms);
         let server = &mut self.servers[no.0];
@@ -40,8 +39,7 @@ impl Fleet {
         self.end_process(no);
     }
 
-    /// Another server stands at this one's address from now on, and starts; the one that stood there is given back, its process
-    /// ended.
+    /// Starts `other` at this server's address, and returns the previous server with its process ended.
     pub fn put_in(&mut self, no: ServerNo, mut other: SimServer, now_ms: u64) -> SimServer {
         self.pass(now_ms);
         let server = &mut self.servers[no.0];
@@ -50,7 +48,7 @@ impl Fleet {
         let server = &mut self.servers[no.0];
         other.spec.address = server.spec.address.clone();
         other.spec.datacenter.clone_from(&server.spec.datacenter);
-        // Who was there is told, and no connection is taken for one of before.
+        // Keep the pending disconnect notices, and do not reuse connection ids.
         other.effects.append(&mut server.effects);
         other.next_id = other.next_id.max(server.next_id);
         (other.frozen, other.dark, other.stalled) = (false, false, false);
@@ -61,7 +59,7 @@ impl Fleet {
         before
     }
 
-    /// Two servers stand at each other's address from now on.
+    /// Swaps the addresses of two servers.
     pub fn swap(&mut self, a: ServerNo, b: ServerNo, now_ms: u64) {
         let spec = self.servers[b.0].spec.clone();
         let first = self.put_in(a, SimServer::new(spec), now_ms);
@@ -69,7 +67,7 @@ impl Fleet {
         drop(self.put_in(a, second, now_ms));
     }
 
-    /// Whether and what the executor's sessions change there is remembered, or no more.
+    /// Starts or stops recording the statements that executor sessions complete on a server.
     pub fn spy(&mut self, no: ServerNo, on: bool) {
         self.servers[no.0].spied = on.then(Vec::new);
     }
@@ -82,7 +80,8 @@ impl Fleet {
         self.look_at_streams_of(no);
     }
 
-    /// Starts the process again (the machine too); it answers after its start-up time. One that is being shut down ends first.
+    /// Restarts the process and its machine. The server responds after its startup time. A running shutdown
+    /// completes first.
     pub fn restart(&mut self, no: ServerNo, now_ms: u64) {
         self.pass(now_ms);
         if matches!(self.servers[no.0].process, Process::Leaving(_)) {
@@ -97,8 +96,8 @@ impl Fleet {
         }
     }
 
-    /// A clean SHUTDOWN: clients are sent away at once; replicas stay connected for `replicas_for_ms` (MySQL lets them
-    /// for up to 8 s).
+    /// A clean SHUTDOWN. Clients are disconnected at once, and replicas after `replicas_for_ms` (up to 8 s on
+    /// real MySQL).
     pub fn shut_down(&mut self, no: ServerNo, replicas_for_ms: u64, now_ms: u64) {
         self.pass(now_ms);
         let server = &mut self.servers[no.0];
@@ -118,32 +117,32 @@ impl Fleet {
         self.reflow = true;
     }
 
-    /// SIGCONT: what was sent meanwhile lands.
+    /// SIGCONT. Statements sent in the meantime are executed.
     pub fn thaw(&mut self, no: ServerNo, now_ms: u64) {
         self.pass(now_ms);
         self.servers[no.0].frozen = false;
         self.changed(no);
     }
 
-    /// The disk hangs: writes wait, reads go on.
+    /// Hangs the disk: writes block and reads continue.
     pub fn stall(&mut self, no: ServerNo, now_ms: u64) {
         self.pass(now_ms);
         self.servers[no.0].stalled = true;
     }
 
-    /// The disk goes on.
+    /// Unblocks the disk.
     pub fn unstall(&mut self, no: ServerNo, now_ms: u64) {
         self.pass(now_ms);
         self.servers[no.0].stalled = false;
         self.changed(no);
     }
 
-    /// So many connections are held by others.
+    /// Sets the number of connections held by clients outside the simulation.
     pub fn occupy(&mut self, no: ServerNo, connections: u32, now_ms: u64) {
         self.alter(no, now_ms, |server| server.others = connections);
     }
 
-    /// All connections are taken.
+    /// Uses up all of the server's connections.
     pub fn saturate(&mut self, no: ServerNo, now_ms: u64) {
         self.alter(no, now_ms, |server| {
             let own = server.connected() - server.others;
@@ -151,27 +150,27 @@ impl Fleet {
         });
     }
 
-    /// How long the applier works at each transaction from now on, milliseconds.
+    /// Sets the time that the applier needs per transaction.
     pub fn slow_applier(&mut self, no: ServerNo, apply_ms: u64, now_ms: u64) {
         self.alter(no, now_ms, |server| server.spec.apply_ms = apply_ms);
     }
 
-    /// A row lock holds the appliers up, or lets them go.
+    /// Blocks or unblocks the appliers, as a row lock would.
     pub fn hold_applier(&mut self, no: ServerNo, held: bool, now_ms: u64) {
         self.alter(no, now_ms, |server| server.applier_held = held);
     }
 
-    /// A backup takes its lock, or lets it go.
+    /// Takes or releases a backup lock.
     pub fn lock_for_backup(&mut self, no: ServerNo, lock: Option<BackupLock>, now_ms: u64) {
         self.alter(no, now_ms, |server| server.backup = lock);
     }
 
-    /// `SOURCE_DELAY` of every channel, milliseconds.
+    /// Sets `SOURCE_DELAY` on every channel.
     pub fn delay_applier(&mut self, no: ServerNo, delay_ms: u64, now_ms: u64) {
         self.alter(no, now_ms, |server| server.channels.iter_mut().for_each(|c| c.delay_ms = delay_ms));
     }
 
-    /// An operator's row, past `read_only`: in the server's own binlog, under its own GTID.
+    /// Writes an errant transaction despite `read_only`, under the server's own GTID.
     pub fn write_errant(&mut self, no: ServerNo, row: u64, now_ms: u64) {
         self.alter(no, now_ms, |server| {
             let index = server.log.write(super::log::Payload::Rows(vec![row]), now_ms);
@@ -179,22 +178,22 @@ impl Fleet {
         });
     }
 
-    /// A row that is in no binlog: the applier will stumble over it when its source writes the same.
+    /// Writes a row without logging it. The applier fails if the source later writes the same row.
     pub fn write_unlogged(&mut self, no: ServerNo, row: u64, now_ms: u64) {
         self.alter(no, now_ms, |server| server.log.write_unlogged(row));
     }
 
-    /// Somebody stops threads by hand, on every channel.
+    /// Stops replication threads on every channel, as an operator would.
     pub fn stop_threads(&mut self, no: ServerNo, thread: Thread, now_ms: u64) {
         self.each_channel(no, now_ms, |server, name| drop(server.stop_replica(name, thread, None, now_ms)));
     }
 
-    /// Somebody starts threads by hand, on every channel.
+    /// Starts replication threads on every channel, as an operator would.
     pub fn start_threads(&mut self, no: ServerNo, thread: Thread, now_ms: u64) {
         self.each_channel(no, now_ms, |server, name| drop(server.start_replica(name, thread, now_ms)));
     }
 
-    /// Somebody sets the semi-sync time-out.
+    /// Sets the semi-sync timeout, as an operator would.
     pub fn set_semi_sync_timeout(&mut self, no: ServerNo, timeout_ms: u64, now_ms: u64) {
         self.alter(no, now_ms, |server| server.semi.source.timeout_ms = timeout_ms);
     }
@@ -211,12 +210,13 @@ impl Fleet {
         edit(&mut self.servers[no.0].spec.config);
     }
 
-    /// Whether a replica's word to a server has waited since then to be sent again: after a cut that may take two minutes.
+    /// Returns whether a replica's packet to `source` has awaited retransmission since `since_ms`. After a
+    /// partition that can take two minutes.
     pub fn was_word_held_up(&self, source: ServerNo, since_ms: u64) -> bool {
         self.streams.iter().any(|stream| stream.was_word_held_up(source, since_ms))
     }
 
-    /// Somebody sets `read_only` by hand; nothing is waited for.
+    /// Sets `read_only` without waiting for writers.
     pub fn set_read_only(&mut self, no: ServerNo, on: bool, now_ms: u64) {
         self.alter(no, now_ms, |server| {
             server.switches.read_only = on;
@@ -224,7 +224,7 @@ impl Fleet {
         });
     }
 
-    /// Binlog files are purged.
+    /// Purges all binlog files.
     pub fn purge_binlogs(&mut self, no: ServerNo, now_ms: u64) {
         self.alter(no, now_ms, |server| server.log.purge());
     }

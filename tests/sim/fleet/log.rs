@@ -1,4 +1,4 @@
-//! What a server holds for good: its binlog, the sets that follow from it, and the rows its clients can read.
+//! A server's persistent data: its binlog, its GTID sets, and the rows that clients can read.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,13 +14,12 @@ use super::spec::ServerSpec;
 pub struct Txn {
     /// `server_id` of the server that wrote it.
     pub server_id: u32,
-    /// Its number among those of that server (MySQL) or of the domain (MariaDB).
+    /// Sequence number within the originating server (MySQL) or the domain (MariaDB).
     pub sequence: u64,
-    /// The set that holds it and nothing else.
+    /// The transaction's GTID, as a set of one.
     pub gtid: GtidSet,
-    /// What it does.
     pub payload: Payload,
-    /// When it was written to its first binlog.
+    /// When the originating server wrote it.
     pub at_ms: u64,
 }
 
@@ -29,35 +28,33 @@ pub struct Txn {
 pub enum Payload {
     /// Client rows.
     Rows(Vec<u64>),
-    /// An UPDATE whose result nobody looks at.
+    /// An UPDATE whose result is never read.
     Update,
-    /// An account.
+    /// `CREATE USER`.
     User,
-    /// A part of the schema of the proof by a write: the database, then its table.
+    /// Creates part of the schema for the test write.
     Proof(ProofPart),
-    /// The proof itself.
+    /// The test write after a promotion: recovery and epoch.
     Verified(String, u64),
 }
 
-/// A part of the proof's schema.
+/// A part of the schema for the test write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProofPart {
-    /// The database.
     Database,
-    /// Its table.
     Table,
 }
 
-/// A transaction's place in one server's history.
+/// A transaction in one server's history.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// The transaction.
     pub txn: Arc<Txn>,
-    /// Whether it stands in this server's binlog.
+    /// Whether the transaction is in this server's binlog.
     pub logged: bool,
     /// When it was written here.
     pub written_ms: u64,
-    /// Whether the engine has committed it; one that waits for an acknowledgement is in the binlog and not yet here.
+    /// Whether the storage engine has committed it. A transaction that waits for an acknowledgement is only
+    /// in the binlog.
     pub committed: bool,
 }
 
@@ -78,14 +75,14 @@ pub struct Log {
     uuid: String,
     strict: bool,
     entries: Vec<Entry>,
-    /// MySQL: `gtid_executed`. MariaDB: `gtid_binlog_state`.
+    /// On MySQL `gtid_executed`. MariaDB: `gtid_binlog_state`.
     executed: GtidSet,
     /// MariaDB: `gtid_slave_pos`.
     slave_pos: GtidSet,
     purged: GtidSet,
-    /// Entries whose binlog files are gone.
+    /// Number of entries whose binlog files were purged.
     first: usize,
-    /// MySQL: the last number of its own. MariaDB: the last of the domain.
+    /// The last sequence number of this server (MySQL) or of the domain (MariaDB).
     sequence: u64,
     rows: BTreeSet<u64>,
     unlogged: BTreeSet<u64>,
@@ -94,7 +91,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// An empty one.
+    /// Creates an empty log.
     pub fn new(spec: &ServerSpec) -> Self {
         let none = GtidSet::empty(spec.flavor);
         Self {
@@ -115,7 +112,7 @@ impl Log {
         }
     }
 
-    /// The same on another server, as a restored backup or a clone is.
+    /// Returns a copy for another server, as a restored backup or a clone would have.
     pub fn restored_on(&self, spec: &ServerSpec) -> Self {
         Self {
             server_id: spec.server_id,
@@ -126,16 +123,16 @@ impl Log {
         }
     }
 
-    /// Its history.
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    /// Whether one of the last numbers here stands for another transaction there.
+    /// Returns whether one of the latest GTIDs denotes a different transaction in `other`.
     pub fn differs_from(&self, other: &Self) -> bool {
         let theirs = |gtid: &GtidSet| other.entries.iter().rev().find(|entry| entry.txn.gtid == *gtid);
-        let differs =
-            |entry: &Entry| theirs(&entry.txn.gtid).is_some_and(|it| !Arc::ptr_eq(&it.txn, &entry.txn));
+        let differs = |entry: &Entry| {
+            theirs(&entry.txn.gtid).is_some_and(|same_gtid| !Arc::ptr_eq(&same_gtid.txn, &entry.txn))
+        };
         self.entries.iter().rev().take(32).any(differs)
     }
 
@@ -144,7 +141,7 @@ impl Log {
         &self.executed
     }
 
-    /// What the facts call executed.
+    /// Returns the executed set as the product reads it, which includes `gtid_slave_pos` on MariaDB.
     pub fn executed_as_read(&self) -> GtidSet {
         let mut all = self.executed.clone();
         all.merge(&self.slave_pos);
@@ -161,27 +158,27 @@ impl Log {
         &self.purged
     }
 
-    /// Entries before this one are in no binlog file any more.
+    /// Returns the index of the first entry that was not purged.
     pub fn first(&self) -> usize {
         self.first
     }
 
-    /// Rows that a reader finds.
+    /// Returns the rows visible to readers.
     pub fn rows(&self) -> &BTreeSet<u64> {
         &self.rows
     }
 
-    /// The epoch that the proof of this recovery names.
+    /// Returns the epoch in this recovery's test write.
     pub fn proof(&self, recovery: &str) -> Option<u64> {
         self.proofs.get(recovery).copied()
     }
 
-    /// Whether the proof's table is there.
+    /// Returns whether the table for the test write exists.
     pub fn has_proof_schema(&self) -> bool {
         self.has_proof_schema
     }
 
-    /// Whether a row is there, or is being committed.
+    /// Returns whether a row exists or is being committed.
     pub fn holds(&self, row: u64) -> bool {
         self.rows.contains(&row)
             || self
@@ -192,13 +189,14 @@ impl Log {
                 .any(|entry| matches!(&entry.txn.payload, Payload::Rows(rows) if rows.contains(&row)))
     }
 
-    /// Writes a transaction of this server's own to the binlog. It is not committed yet.
+    /// Writes a local transaction to the binlog without committing it, and returns its index.
     pub fn write(&mut self, payload: Payload, at_ms: u64) -> usize {
         self.sequence += 1;
         let gtid = self.single(self.server_id, self.sequence);
         let txn = Txn { server_id: self.server_id, sequence: self.sequence, gtid, payload, at_ms };
         if self.flavor == Flavor::MariaDb {
-            // The binlog's state changes with the binlog; MySQL's gtid_executed with the engine.
+            // MariaDB's binlog state advances at the binlog write, MySQL's gtid_executed at the engine
+            // commit.
             self.executed.merge(&txn.gtid);
         }
         self.entries.push(Entry { txn: Arc::new(txn), logged: true, written_ms: at_ms, committed: false });
@@ -213,7 +211,7 @@ impl Log {
         GtidSet::parse(self.flavor, &text).expect("made of numbers")
     }
 
-    /// The engine commits an entry: readers find its rows.
+    /// Commits an entry in the storage engine, which makes its rows visible.
     pub fn commit(&mut self, index: usize) {
         let entry = &mut self.entries[index];
         if entry.committed {
@@ -237,7 +235,7 @@ impl Log {
         }
     }
 
-    /// The applier commits a transaction of another server.
+    /// Applies a replicated transaction.
     pub fn apply(&mut self, txn: &Arc<Txn>, logged: bool, now_ms: u64) -> Result<(), Conflict> {
         if self.flavor == Flavor::MySql && self.executed.contains(&txn.gtid) {
             return Ok(());
@@ -263,11 +261,12 @@ impl Log {
     }
 
     fn raise_slave_pos(&mut self, gtid: &GtidSet) {
-        // One position a domain, and there is one domain.
+        // There is one position per domain, and only one domain.
         self.slave_pos = gtid.clone();
     }
 
-    /// `SET GLOBAL gtid_slave_pos`; the error's text when it conflicts with the binlog.
+    /// `SET GLOBAL gtid_slave_pos`. Returns the server's error text if the position conflicts with the
+    /// binlog.
     pub fn set_slave_pos(&mut self, position: &str) -> Result<(), String> {
         let set = GtidSet::parse(self.flavor, position).map_err(|error| error.to_string())?;
         let newest = self.entries.iter().rev().find(|entry| entry.logged).map(|entry| entry.txn.clone());
@@ -284,13 +283,13 @@ impl Log {
         Ok(())
     }
 
-    /// A row that no binlog sees.
+    /// Writes a row without logging it.
     pub fn write_unlogged(&mut self, row: u64) {
         self.unlogged.insert(row);
         self.rows.insert(row);
     }
 
-    /// A power failure takes what was written after `since_ms`.
+    /// Discards what was written after `since_ms`, as a power failure does.
     pub fn lose_after(&mut self, since_ms: u64) {
         let kept = self.entries.partition_point(|entry| entry.written_ms <= since_ms);
         self.entries.truncate(kept.max(self.first));
@@ -301,20 +300,20 @@ impl Log {
         }
     }
 
-    /// Binlog files before now are thrown away.
+    /// Purges all binlog files.
     pub fn purge(&mut self) {
         self.first = self.entries.len();
         self.purged = self.executed.clone();
     }
 
-    /// The process starts anew: what is in the binlog is committed.
+    /// Runs crash recovery, which commits everything in the binlog.
     pub fn recover(&mut self) {
         for index in 0..self.entries.len() {
             self.commit(index);
         }
     }
 
-    /// Sets and rows from the history alone.
+    /// Recomputes the GTID sets and the rows from the entries.
     fn rebuild(&mut self) {
         self.executed = self.purged.clone();
         self.sequence = 0;
@@ -332,7 +331,7 @@ impl Log {
         }
     }
 
-    /// Where a stream to a replica that has `known` begins, or the source's fatal words.
+    /// Returns the first entry to send to a replica that has `known`, or the source's fatal error.
     pub fn start_of(&self, known: &GtidSet) -> Result<usize, String> {
         match self.flavor {
             Flavor::MySql => self.start_of_mysql(known),
@@ -343,7 +342,7 @@ impl Log {
     fn start_of_mysql(&self, known: &GtidSet) -> Result<usize, String> {
         let GtidSet::MySql(theirs) = known else { return Ok(0) };
         let own = GtidSet::MySql(theirs.of_source(&self.uuid));
-        // In the binlog and not committed yet counts as had.
+        // Uncommitted binlog entries count too.
         let mut has = self.executed.clone();
         self.entries.iter().filter(|e| !e.committed).for_each(|e| has.merge(&e.txn.gtid));
         if !has.contains(&own) {
@@ -382,7 +381,7 @@ impl Log {
         match at {
             Some(at) if at + 1 >= self.first => Ok(at + 1),
             Some(_) => Err(fatal("the requested position was purged")),
-            // Nothing of that domain: it may come later.
+            // The source has nothing in that domain yet, so the position may appear later.
             None if self.executed.is_empty() => Ok(self.entries.len()),
             None => Err(fatal(&format!(
                 "Error: connecting slave requested to start from GTID {known}, which is not in the master's binlog"
@@ -391,8 +390,8 @@ impl Log {
     }
 }
 
-fn fatal(words: &str) -> String {
-    format!("Got fatal error 1236 from master when reading data from binary log: '{words}'")
+fn fatal(message: &str) -> String {
+    format!("Got fatal error 1236 from master when reading data from binary log: '{message}'")
 }
 
 /// The highest sequence number in a MariaDB position of one domain.

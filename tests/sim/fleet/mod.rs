@@ -1,27 +1,29 @@
-//! A simulated fleet of MySQL and MariaDB servers: everything about them that Quorate can see, cause or lose data by.
+//! Simulated MySQL and MariaDB servers. They model everything that Quorate can observe or cause, and every
+//! way to lose data.
 //!
-//! Pure and synchronous. Time is given from outside, in milliseconds; the network is asked through [`Net`]; there is no
-//! randomness here at all. Nothing happens but in [`Fleet::advance`]: statements and faults are noted when they are
-//! given and take effect there, at the time they were given.
+//! The model is pure, synchronous and free of randomness. The caller supplies the time in milliseconds, and
+//! the network through [`Net`]. Statements and faults are queued with their time and processed in
+//! [`Fleet::advance`].
 //!
-//! What it does is held against both real servers by `tests/live_fleet`. Held against none, since they cannot be made there
-//! at will: a hanging disk, a power failure, one-way cuts, delays between servers, clean shutdowns, delayed and slow
-//! appliers, purged binlogs, `relay_log_recovery`, servers without semi-sync plug-ins, `log_bin` off. Not modelled:
+//! `tests/live_fleet` compares the model with real servers of both flavors. It does not cover what cannot be
+//! produced there on demand: a hanging disk, a power failure, one-way partitions, delays between servers,
+//! clean shutdowns, delayed and slow
+//! appliers, purged binlogs, `relay_log_recovery`, servers without semi-sync plug-ins, `log_bin` off. Simplifications:
 //! - *Data.* Rows are numbers in one table: no conflicting updates, no row locks between clients, no failing DDL.
 //! - *Transactions larger than a packet.* One is received whole or not at all.
-//! - *Channels.* There may be several, and nothing of multi-source replication is checked. No GTID domains other than 0, no
+//! - *Channels.* There may be several, but multi-source replication is not tested. No GTID domains other than 0, no
 //!   filters, no positions without GTID, no tags, no group replication; positions in files are counts.
-//! - *Parallel appliers.* One a channel, in order. It waits neither for acknowledgements of its own server's replicas nor
+//! - *Parallel appliers.* There is one per channel. It waits neither for acknowledgements of its own server's replicas nor
 //!   behind LOCK TABLES or a global read lock; a switch to read-only does not wait for it.
-//! - *Power failures* take the last milliseconds from binlog and engine alike, and all unapplied relay log.
-//! - *Semi-sync.* The wait point is each flavour's default. Whoever connected as a semi-sync replica acknowledges every
-//!   transaction. Group commit is the number shown only.
-//! - *TCP.* Data goes through a cut in the other direction without limit; retransmission doubles from 200 ms to 120 s.
-//! - *Logins* are one moment; no `max_connect_errors`, TLS, passwords, name resolution, privileges within an account.
-//! - *Numbers.* Ages are exact, the servers' to the second; `Seconds_Behind_Source` is NULL once all is applied and the
-//!   receiver is not connected; InnoDB's list of transactions is fresh, a real one is kept for 100 ms after each look.
+//! - *Power failures* discard the last milliseconds from binlog and engine alike, and all unapplied relay log.
+//! - *Semi-sync.* The wait point is each flavour's default. A replica that connected with semi-sync acknowledges every
+//!   transaction. Group commit affects only the reported number of waiting commits.
+//! - *TCP.* A cut in the opposite direction never blocks data; retransmission doubles from 200 ms to 120 s.
+//! - *Logins* are instantaneous; no `max_connect_errors`, TLS, passwords, name resolution, privileges within an account.
+//! - *Numbers.* Ages are exact, not rounded to seconds; `Seconds_Behind_Source` is NULL once all is applied and the
+//!   receiver is not connected; InnoDB's list of transactions is always fresh, not cached for 100 ms after each read.
 //! - *STOP REPLICA* on MySQL takes 2 s after a failed attempt to connect; the real one 1 to 4.5 s.
-//! - *Shutdown* lasts as long as the caller says; commits under way are dropped at once.
+//! - *Shutdown* lasts as long as the caller specifies; running commits are dropped at once.
 #![allow(dead_code, unused_imports)] // each of the targets that include this uses its own part
 
 pub mod channel;
@@ -68,10 +70,10 @@ pub struct Fleet {
     servers: Vec<SimServer>,
     streams: Vec<stream::Stream>,
     now_ms: u64,
-    /// When what is to be looked at; what is stale in it does no harm. A set: each look asks for the next ones again, and
-    /// repeated entries would multiply.
+    /// Scheduled wake-ups. Stale entries are harmless. This is a set because each wake-up schedules the next
+    /// ones again, and duplicates would multiply.
     agenda: BTreeSet<(u64, Item)>,
-    /// What is to be looked at now.
+    /// Items to process now.
     due: VecDeque<Item>,
     is_due: BTreeSet<Item>,
     reflow: bool,
@@ -89,32 +91,30 @@ enum Item {
 }
 
 impl Fleet {
-    /// Servers that have just started, with nothing on them.
+    /// Creates empty, freshly started servers.
     pub fn new(specs: impl IntoIterator<Item = ServerSpec>) -> Self {
         Self { servers: specs.into_iter().map(SimServer::new).collect(), ..Self::default() }
     }
 
-    /// The servers, in order.
     pub fn servers(&self) -> &[SimServer] {
         &self.servers
     }
 
-    /// One of them.
     pub fn server(&self, no: ServerNo) -> &SimServer {
         &self.servers[no.0]
     }
 
-    /// What whoever may read everything reads of one server.
+    /// Returns all facts of a server, without a session.
     pub fn read(&mut self, no: ServerNo, now_ms: u64) -> Arc<ServerFacts> {
         self.servers[no.0].read_facts(true, now_ms)
     }
 
-    /// Who listens there.
+    /// Returns the server at an address.
     pub fn server_at(&self, address: &Address) -> Option<ServerNo> {
         self.servers.iter().position(|server| server.spec.address == *address).map(ServerNo)
     }
 
-    /// Makes a server a replica from the beginning: pointed, both threads started, read-only.
+    /// Sets a server up as a read-only replica of `source`, with both threads started.
     pub fn follow(&mut self, replica: ServerNo, source: ServerNo, heartbeat_ms: u64, connect_retry_s: u64) {
         let source = self.servers[source.0].spec.address.clone();
         let change = ChangeSource { source, heartbeat_ms, connect_retry_s, sets_auto_position: true };
@@ -128,7 +128,7 @@ impl Fleet {
         self.due(Item::Server(replica));
     }
 
-    /// When something happens next, if nobody does anything.
+    /// Returns when the next event is due.
     pub fn next_ms(&self) -> Option<u64> {
         if self.reflow || !self.due.is_empty() {
             return Some(self.now_ms);
@@ -136,7 +136,7 @@ impl Fleet {
         self.agenda.first().map(|(at, _)| *at)
     }
 
-    /// Lets everything happen that is due until `now_ms`.
+    /// Processes all events that are due up to `now_ms`.
     pub fn advance(&mut self, now_ms: u64, net: &mut dyn Net) {
         loop {
             if self.reflow {
@@ -158,23 +158,23 @@ impl Fleet {
         self.now_ms = self.now_ms.max(now_ms);
     }
 
-    /// What servers have said to clients since the last call.
+    /// Returns what the servers have sent to clients since the last call.
     pub fn take_done(&mut self) -> Vec<Happened> {
         std::mem::take(&mut self.done)
     }
 
-    /// Whether anything waits in [`Self::take_done`].
+    /// Returns whether [`Self::take_done`] has anything to return.
     pub fn has_done(&self) -> bool {
         !self.done.is_empty()
     }
 
-    /// The network changed: what [`Net::path`] answers may differ from now on.
+    /// Records that the results of [`Net::path`] may have changed.
     pub fn paths_changed(&mut self, now_ms: u64) {
         self.pass(now_ms);
         self.reflow = true;
     }
 
-    /// Dials a server and logs in, all in one moment.
+    /// Connects to a server and logs in, instantaneously.
     pub fn connect(&mut self, server: ServerNo, host: &str, account: Account, now_ms: u64) -> Dialled {
         self.pass(now_ms);
         let target = &mut self.servers[server.0];
@@ -182,8 +182,8 @@ impl Fleet {
         target.dial(no, account, host, now_ms)
     }
 
-    /// Sends statements, to be run one after another until one fails. They arrive now: a server that is frozen runs them
-    /// when it thaws. A session that is over answers nothing.
+    /// Delivers statements to a session, which runs them in order until one fails. A frozen server runs them
+    /// when it thaws. A closed session never responds.
     pub fn send(&mut self, session: SessionNo, statements: Vec<Statement>, now_ms: u64) -> Ticket {
         self.pass(now_ms);
         self.last_ticket += 1;
@@ -198,13 +198,13 @@ impl Fleet {
         ticket
     }
 
-    /// Whether what is sent over the session may still be run: a session that was killed, or is gone, runs nothing more.
+    /// Returns whether the session still accepts statements.
     pub fn hears(&self, session: SessionNo) -> bool {
         let (server, id) = place(session);
         self.servers[server.0].sessions.get(&id).is_some_and(session::Session::takes_statements)
     }
 
-    /// The client's end is gone, and the server's kernel knows. What it was sent before is still run.
+    /// Marks the client as disconnected. Statements that it sent earlier are still executed.
     pub fn hang_up(&mut self, session: SessionNo, now_ms: u64) {
         self.pass(now_ms);
         let (server, id) = place(session);
@@ -214,18 +214,18 @@ impl Fleet {
         }
     }
 
-    /// Whether the session is still on its server.
+    /// Returns whether the session still exists on its server.
     pub fn is_there(&self, session: SessionNo) -> bool {
         let (server, id) = place(session);
         self.servers[server.0].sessions.contains_key(&id)
     }
 
-    /// The connection id behind a session.
+    /// Returns a session's connection id.
     pub fn connection_id(session: SessionNo) -> u64 {
         place(session).1
     }
 
-    /// The server a session is on.
+    /// Returns a session's server.
     pub fn server_of(session: SessionNo) -> ServerNo {
         place(session).0
     }
@@ -270,7 +270,7 @@ impl Fleet {
         }
     }
 
-    /// Time passes without anything happening in between: the owner has let it happen before.
+    /// Advances the time without processing events. The caller has already processed those that were due.
     fn pass(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
     }

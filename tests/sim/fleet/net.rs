@@ -1,14 +1,14 @@
-//! What the fleet asks of the network: whether packets from one server reach another, and when.
+//! The network as the simulated servers need it: whether packets from one server reach another, and when.
 
-/// A server of the fleet, by its place in it.
+/// A server's index in the fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServerNo(pub usize);
 
-/// The network between servers. Whoever changes what `path` answers, or what it will answer, tells the fleet so
-/// ([`super::Fleet::paths_changed`]): quiet streams are not looked at in between.
+/// The network between servers. After changing the results of `path`, call [`super::Fleet::paths_changed`],
+/// because idle streams are not polled.
 pub trait Net {
-    /// Milliseconds that a packet sent now from one server's host to another's takes; `None`: it does not arrive. A lost
-    /// packet that a retransmission carries over is a longer time, not `None`.
+    /// Returns the delay in milliseconds of a packet sent now, or `None` if the link is cut. Random loss
+    /// shows up as a longer delay.
     fn path(&mut self, from: ServerNo, to: ServerNo) -> Option<u64>;
 }
 

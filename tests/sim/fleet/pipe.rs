@@ -1,8 +1,8 @@
-//! One direction of a connection: what is on its way, and what a cut holds up.
+//! One direction of a TCP connection: the packets in flight and those held up by a partition.
 
 use std::collections::VecDeque;
 
-/// First retransmission of what does not arrive, and the longest pause between two (Linux: 200 ms doubling to 120 s).
+/// Initial and maximum retransmission interval, as on Linux.
 const RETRY_MS: u64 = 200;
 const RETRY_MAX_MS: u64 = 120_000;
 
@@ -14,7 +14,7 @@ pub struct Pipe<M> {
     retry_at: u64,
     pause_ms: u64,
     last_ms: u64,
-    /// When what a cut had held up went on its way last.
+    /// When blocked packets were last released.
     freed_ms: Option<u64>,
 }
 
@@ -26,7 +26,7 @@ impl<M> Default for Pipe<M> {
 }
 
 impl<M> Pipe<M> {
-    /// Sends; returns when to look again.
+    /// Sends a message and returns when to poll the pipe next.
     pub fn push(&mut self, message: M, now_ms: u64, path: Option<u64>) -> u64 {
         match path {
             Some(delay) if self.blocked.is_empty() => self.arrive(message, now_ms + delay),
@@ -47,7 +47,7 @@ impl<M> Pipe<M> {
         self.last_ms
     }
 
-    /// Retransmits what is due; returns when to look again.
+    /// Retransmits blocked messages if due, and returns when to poll the pipe next.
     pub fn retry(&mut self, now_ms: u64, path: impl FnOnce() -> Option<u64>) -> Option<u64> {
         if self.blocked.is_empty() || now_ms < self.retry_at {
             return (!self.blocked.is_empty()).then_some(self.retry_at);
@@ -68,7 +68,7 @@ impl<M> Pipe<M> {
         }
     }
 
-    /// The next message that has arrived.
+    /// Returns the next message that has arrived.
     pub fn next(&mut self, now_ms: u64) -> Option<M> {
         match self.arriving.front() {
             Some((at, _)) if *at <= now_ms => self.arriving.pop_front().map(|(_, message)| message),
@@ -76,33 +76,33 @@ impl<M> Pipe<M> {
         }
     }
 
-    /// Forgets everything on its way.
+    /// Discards all messages.
     pub fn clear(&mut self) {
         self.arriving.clear();
         self.blocked.clear();
     }
 
-    /// Its sender is gone: what a cut holds up is not sent again.
+    /// Discards the blocked messages, because their sender is gone.
     pub fn give_up(&mut self) {
         self.blocked.clear();
     }
 
-    /// Whether one of these is on its way.
+    /// Returns whether a matching message is in flight or blocked.
     pub fn holds(&self, which: impl Fn(&M) -> bool) -> bool {
         self.arriving.iter().map(|(_, message)| message).chain(&self.blocked).any(which)
     }
 
-    /// Whether nothing is held up by a cut.
+    /// Returns whether no message is blocked.
     pub fn is_clear(&self) -> bool {
         self.blocked.is_empty()
     }
 
-    /// Whether a cut has held anything up since then.
+    /// Returns whether any message has been blocked since `since_ms`.
     pub fn was_held_up(&self, since_ms: u64) -> bool {
         !self.is_clear() || self.freed_ms.is_some_and(|at| at >= since_ms)
     }
 
-    /// Whether nothing is on its way.
+    /// Returns whether no message is in flight or blocked.
     pub fn is_empty(&self) -> bool {
         self.arriving.is_empty() && self.blocked.is_empty()
     }
