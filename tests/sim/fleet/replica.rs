@@ -11,7 +11,8 @@ use super::{
     statement::{BackupLock, ChangeSource, Thread, code},
 };
 
-/// STOP REPLICA while the receiver dials a silent host takes about this long on MySQL (measured 2.0-2.25 s on 9.7).
+/// Duration of STOP REPLICA on MySQL while the receiver connects to a silent host (measured 2.0-2.25 s on
+/// 9.7).
 const SLOW_STOP_MS: u64 = 2_000;
 
 impl SimServer {
@@ -104,7 +105,7 @@ impl SimServer {
         ok()
     }
 
-    /// Somebody sets a server up as a replica that has not started yet.
+    /// Configures the default channel without starting it.
     pub fn replicate_from(&mut self, change: &ChangeSource) {
         drop(self.change_source("", change));
     }
@@ -126,7 +127,7 @@ impl SimServer {
             return fail(code, "This operation cannot be performed with a running replica sql thread");
         }
         if channel.stands() {
-            // MariaDB goes on showing the position it had received until it is started.
+            // MariaDB keeps showing the old received position until the channel is started.
             let shown = if flavor == Flavor::MySql { nothing } else { channel.received.clone() };
             channel.discard_relay(shown);
         }
@@ -170,7 +171,7 @@ impl SimServer {
         }
     }
 
-    /// Lets each applier go on as far as it can.
+    /// Runs each applier until it is idle or must wait.
     pub(super) fn run_appliers(&mut self, now_ms: u64) {
         let held = self.applier_held || self.is_locked_for_backup(BackupLock::Writes);
         if !self.runs() || held || self.stalled {
@@ -181,7 +182,7 @@ impl SimServer {
         }
     }
 
-    /// Whether a transaction was applied and there may be another.
+    /// Applies a channel's next transaction if it is due, and returns whether it did.
     fn apply_next(&mut self, at: usize, now_ms: u64) -> bool {
         let (apply_ms, logged) = (self.spec.apply_ms, self.spec.log_bin && self.spec.log_replica_updates);
         let channel = &mut self.channels[at];

@@ -1,5 +1,5 @@
-//! Semi-sync: the source's count of acknowledgements, its time-out, and who is released when. A commit is in the
-//! binlog before it waits (AFTER_SYNC): a crash in between leaves it on the old source.
+//! Semi-sync replication: acknowledgements, the timeout, and the release of waiting commits. A commit is in
+//! the binlog before it waits (AFTER_SYNC), so a crash in between leaves it on the old source.
 
 use quorate::model::server::Flavor;
 
@@ -9,14 +9,14 @@ use super::{
     spec::{Config, SemiSyncSource},
 };
 
-/// Both sides.
+/// The semi-sync state of a server, as source and as replica.
 #[derive(Debug, Clone, Default)]
 pub struct SemiSync {
     /// Source side switched on.
     pub source_enabled: bool,
-    /// Source side in effect; off after a time-out, until a replica has caught up.
+    /// Whether the source side is active. It is off after a timeout, until a replica has caught up.
     pub source_on: bool,
-    /// Its values.
+    /// Source-side settings.
     pub source: SemiSyncSource,
     /// Replica side switched on.
     pub replica_enabled: bool,
@@ -25,7 +25,7 @@ pub struct SemiSync {
 }
 
 impl SemiSync {
-    /// As after a start.
+    /// Returns the state after a start with this configuration.
     pub fn configured(config: &Config) -> Self {
         let on = config.semi_sync_source.is_some();
         Self {
@@ -39,12 +39,13 @@ impl SemiSync {
 }
 
 impl SimServer {
-    /// Ackers connected now.
+    /// Returns the number of connected semi-sync replicas.
     pub fn semi_sync_clients(&self) -> u32 {
         self.dumps.iter().filter(|dump| dump.semi_sync).count() as u32
     }
 
-    /// Commits that wait, as the status variable counts them: MySQL counts the first of a queue only.
+    /// Returns the number of waiting commits as the status variable shows it. MySQL counts only the first of
+    /// a queue.
     pub fn waiting_commits(&self) -> u32 {
         let waiting =
             self.sessions.values().filter(|s| matches!(s.wait(), Some(Wait::Ack(..)))).count() as u32;
@@ -54,7 +55,7 @@ impl SimServer {
         }
     }
 
-    /// Whether enough replicas have acknowledged everything up to and with this entry.
+    /// Returns whether enough replicas have acknowledged everything up to and including this entry.
     pub(super) fn is_acknowledged(&self, index: usize) -> bool {
         let acks = self.dumps.iter().filter(|dump| dump.semi_sync && dump.acked > index).count();
         acks >= self.acks_needed()
@@ -67,7 +68,8 @@ impl SimServer {
         }
     }
 
-    /// Switches the source side. Off tells every waiting client that its commit is safe (measured on MySQL 9.7).
+    /// Enables or disables the source side. Disabling it reports success to every waiting client (measured on
+    /// MySQL 9.7).
     pub(super) fn switch_semi_sync_source(&mut self, on: bool) {
         self.semi.source_enabled = on;
         self.semi.source_on = on;
@@ -75,7 +77,7 @@ impl SimServer {
         self.facts_stale = true;
     }
 
-    /// Without `wait_no_replica` the source goes on alone as soon as too few are connected.
+    /// Falls back to asynchronous replication if too few replicas are connected and `wait_no_replica` is off.
     pub(super) fn leave_if_too_few(&mut self) {
         let few = (self.semi_sync_clients() as usize) < self.acks_needed();
         if self.semi.source_on && few && !self.semi.source.wait_no_replica {
@@ -84,7 +86,8 @@ impl SimServer {
         }
     }
 
-    /// An acknowledgement arrived. A source that had given up waiting goes back when a replica has all of its binlog.
+    /// Handles an acknowledgement. A source that fell back resumes semi-sync once enough replicas have its
+    /// whole binlog.
     pub(super) fn acknowledged(&mut self, stream: u64, until: usize) {
         let Some(dump) = self.dumps.iter_mut().find(|dump| dump.stream == stream) else { return };
         dump.acked = dump.acked.max(until);
@@ -95,7 +98,8 @@ impl SimServer {
         }
     }
 
-    /// A commit waited its time: semi-sync is off, and everybody is told that his commit is safe.
+    /// Falls back to asynchronous replication if a commit has timed out, which reports success to every
+    /// waiting client.
     pub(super) fn semi_sync_times_out(&mut self, now_ms: u64) {
         let timeout = self.semi.source.timeout_ms;
         if !self.semi.source_on || timeout > now_ms {

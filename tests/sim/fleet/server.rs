@@ -1,5 +1,5 @@
-//! One simulated server: its process, its switches and what hangs on it. It knows no other server: what goes over the
-//! network is left as an [`Effect`] for the fleet.
+//! One simulated server: its process, settings, sessions and channels. It knows no other server, and leaves
+//! network activity to the fleet as an [`Effect`].
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,14 +18,14 @@ use super::{
     statement::{BackupLock, Dialled, Happened, SessionNo, Statement, Ticket, code},
 };
 
-/// What a server wants of the fleet.
+/// An action that a server requests from the fleet.
 #[derive(Debug)]
 pub enum Effect {
-    /// Tell a client.
+    /// Send something to a client.
     Tell(Happened),
-    /// Look at this server again then.
+    /// Process this server again at this time.
     Wake(u64),
-    /// The receiver gave this stream up.
+    /// The receiver closed this stream.
     CloseReceiver(u64),
     /// The dump thread of this stream was killed.
     CloseDump(u64),
@@ -34,13 +34,11 @@ pub enum Effect {
 /// The server's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Process {
-    /// There is none.
     Down,
-    /// It starts, and answers from then on.
+    /// Starting up until this time.
     Starting(u64),
-    /// It serves.
     Up,
-    /// It is being shut down: no clients any more, replicas until then.
+    /// Shutting down. Clients are rejected, and replicas are served until this time.
     Leaving(u64),
 }
 
@@ -62,64 +60,59 @@ pub struct Dump {
     pub stream: u64,
     /// Connection id.
     pub id: u64,
-    /// Since when.
+    /// When the replica connected.
     pub began_ms: u64,
     /// The replica's host.
     pub host: String,
     /// The replica, as it registered.
     pub replica: Identity,
-    /// Where the replica says it is.
+    /// The address that the replica reports.
     pub reports: quorate::model::address::Address,
-    /// A semi-sync replica.
+    /// Whether the replica connected with semi-sync.
     pub semi_sync: bool,
-    /// Entries sent so far: all before this one.
+    /// Number of entries sent.
     pub sent: usize,
-    /// Entries the replica has acknowledged: all before this one.
+    /// Number of entries acknowledged.
     pub acked: usize,
-    /// What the replica had when it connected, and until which entry that is looked at.
+    /// The replica's GTID set when it connected.
     pub known: GtidSet,
     /// Entries from here on are not in `known`.
     pub known_until: usize,
 }
 
-/// A server.
+/// A simulated MySQL or MariaDB server.
 #[derive(Debug)]
 pub struct SimServer {
-    /// As it was set up.
     pub spec: ServerSpec,
-    /// Its process.
     pub process: Process,
     /// SIGSTOP.
     pub frozen: bool,
-    /// Its machine is off: nothing answers, not even a refusal.
+    /// The machine is off, so connections are not even refused.
     pub dark: bool,
-    /// Its disk takes no writes and gives no error.
+    /// The disk blocks writes without an error.
     pub stalled: bool,
     /// When the process started.
     pub started_ms: u64,
-    /// Switches.
     pub switches: Switches,
-    /// Semi-sync.
     pub semi: SemiSync,
-    /// What it holds.
+    /// The server's data.
     pub log: Log,
-    /// Channels it receives from.
     pub channels: Vec<Channel>,
     /// Sessions by connection id.
     pub sessions: BTreeMap<u64, Session>,
     /// Dump threads.
     pub dumps: Vec<Dump>,
-    /// Connections that somebody else holds open (the fault of a saturated server).
+    /// Connections held by clients outside the simulation, to saturate the server.
     pub others: u32,
-    /// A row lock holds its appliers up.
+    /// A row lock blocks the appliers.
     pub applier_held: bool,
-    /// A backup that is no session of the simulation holds this.
+    /// A backup lock held from outside the simulated sessions.
     pub backup: Option<BackupLock>,
-    /// What sessions of the executor changed here, where somebody wants to know.
+    /// The statements that executor sessions completed here, if recording is on.
     pub spied: Option<Vec<Statement>>,
-    /// The power failed since the process ended: unsynced relay log is gone.
+    /// The power has failed since the last start, so the unsynced relay log is lost.
     pub(super) power_failed: bool,
-    /// When it failed last.
+    /// When the power last failed.
     pub power_failed_ms: Option<u64>,
     pub(super) next_id: u64,
     pub(super) effects: Vec<Effect>,
@@ -128,7 +121,7 @@ pub struct SimServer {
 }
 
 impl SimServer {
-    /// A server that has just started with nothing on it.
+    /// Creates an empty, freshly started server.
     pub fn new(spec: ServerSpec) -> Self {
         let mut server = Self {
             process: Process::Up,
@@ -158,17 +151,16 @@ impl SimServer {
         server
     }
 
-    /// Dialect.
     pub fn flavor(&self) -> Flavor {
         self.spec.flavor
     }
 
-    /// Whether its process does anything now.
+    /// Returns whether the process is up and not frozen.
     pub fn runs(&self) -> bool {
         matches!(self.process, Process::Up | Process::Leaving(_)) && !self.frozen && !self.dark
     }
 
-    /// Switches as its configuration file has them.
+    /// Resets the settings to those of the configuration file.
     fn configure(&mut self) {
         let config = &self.spec.config;
         self.switches = Switches {
@@ -179,23 +171,23 @@ impl SimServer {
         self.semi = SemiSync::configured(config);
     }
 
-    /// Whether a backup holds that lock here.
+    /// Returns whether a backup holds this lock.
     pub fn is_locked_for_backup(&self, lock: BackupLock) -> bool {
         self.backup == Some(lock) || self.sessions.values().any(|session| session.backup == Some(lock))
     }
 
-    /// A connection id nobody has had.
+    /// Allocates a new connection id.
     pub(super) fn id(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id
     }
 
-    /// Connections that count against `max_connections`.
+    /// Returns the number of connections that count against `max_connections`.
     pub fn connected(&self) -> u32 {
         self.others + (self.sessions.len() + self.dumps.len()) as u32
     }
 
-    /// Somebody dials it: the account is looked at, and the number of connections.
+    /// Handles a connection attempt.
     pub fn dial(&mut self, no: SessionNo, account: Account, host: &str, now_ms: u64) -> Dialled {
         if let Some(no) = self.turns_away(account) {
             return no;
@@ -206,7 +198,7 @@ impl SimServer {
         Dialled::Greeted(no)
     }
 
-    /// Why nobody of that account gets in now.
+    /// Returns why a login with this account would fail now, if it would.
     pub fn turns_away(&self, account: Account) -> Option<Dialled> {
         match self.process {
             _ if self.dark => return Some(Dialled::Silent),
@@ -225,7 +217,7 @@ impl SimServer {
         (self.switches.offline && !account.is_privileged()).then_some(Dialled::OfflineMode)
     }
 
-    /// The process ends, now and without a word from itself; its sockets close unless the machine went dark.
+    /// Ends the process abruptly. Its sockets are closed unless the machine is off.
     pub fn die(&mut self) {
         if self.process == Process::Down {
             return;
@@ -233,9 +225,10 @@ impl SimServer {
         self.process = Process::Down;
         self.frozen = false;
         self.backup = None;
-        let heard = !self.dark;
-        for session in
-            std::mem::take(&mut self.sessions).into_values().filter(|session| !session.killed && heard)
+        let sockets_close = !self.dark;
+        for session in std::mem::take(&mut self.sessions)
+            .into_values()
+            .filter(|session| !session.killed && sockets_close)
         {
             self.tell_closed(session.no, "the server's process ended");
         }
@@ -249,7 +242,7 @@ impl SimServer {
         self.facts_stale = true;
     }
 
-    /// The process starts: crash recovery, configuration, replication threads.
+    /// Starts the process: crash recovery, configuration, replication threads.
     pub fn start(&mut self, now_ms: u64) {
         self.process = Process::Up;
         self.started_ms = now_ms;
@@ -277,7 +270,7 @@ impl SimServer {
         self.facts_stale = true;
     }
 
-    /// Every client is sent away.
+    /// Disconnects every client.
     pub fn close_clients(&mut self, why: &str) {
         let ids: Vec<u64> = self.sessions.keys().copied().collect();
         for id in ids {
@@ -298,7 +291,6 @@ impl SimServer {
         self.effects.push(Effect::Tell(Happened::Answered { session, ticket, answer }));
     }
 
-    /// The channel of that name.
     pub fn channel(&self, name: &str) -> Option<&Channel> {
         self.channels.iter().find(|channel| channel.name.eq_ignore_ascii_case(name))
     }
@@ -308,7 +300,7 @@ impl SimServer {
         self.channels.iter_mut().find(|channel| channel.name.eq_ignore_ascii_case(name))
     }
 
-    /// How it names the account that was turned away (a receiver's error).
+    /// Returns the receiver's error code for a failed login.
     pub(super) fn turned_away_code(dialled: &Dialled) -> u32 {
         match dialled {
             Dialled::TooManyConnections => u32::from(code::TOO_MANY_CONNECTIONS),

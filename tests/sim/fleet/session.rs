@@ -1,4 +1,4 @@
-//! One session on a server: what it runs, what that waits for, what it holds.
+//! A session on a simulated server: its statements, waits and locks.
 
 use std::collections::VecDeque;
 
@@ -9,26 +9,24 @@ use super::{
     statement::{Client, Reply, SessionNo, Statement, Ticket},
 };
 
-/// A session.
 #[derive(Debug)]
 pub struct Session {
     /// Connection id.
     pub id: u64,
-    /// As its client names it.
+    /// The number by which the client refers to the session.
     pub no: SessionNo,
-    /// Who.
     pub account: Account,
-    /// Where from.
+    /// The client's host.
     pub host: String,
-    /// Its client has gone. What it was sent before is still run.
+    /// The client has disconnected. Statements that it sent earlier are still executed.
     pub hung_up: bool,
-    /// KILL CONNECTION was said; its client has been cut off, and it ends as soon as its statement can.
+    /// The session was killed. Its client is disconnected, and it ends once its statement can be interrupted.
     pub killed: bool,
-    /// Its statement was told to end with this error (KILL QUERY, `max_statement_time`).
+    /// The error with which the statement is to be interrupted (KILL QUERY, `max_statement_time`).
     pub interrupted: Option<u16>,
-    /// What has been sent and not begun.
+    /// Batches received but not started.
     pub inbox: VecDeque<(Ticket, Vec<Statement>)>,
-    /// What it runs.
+    /// The running batch.
     pub running: Option<Running>,
     /// User-level locks.
     pub marks: Vec<String>,
@@ -38,7 +36,7 @@ pub struct Session {
     pub statement_ms: u64,
     /// LOCK TABLES.
     pub table_lock: bool,
-    /// It holds the lock of a backup.
+    /// The backup lock that the session holds.
     pub backup: Option<super::statement::BackupLock>,
     /// The open transaction.
     pub transaction: Option<Transaction>,
@@ -49,52 +47,49 @@ pub struct Session {
 /// An open transaction.
 #[derive(Debug, Clone)]
 pub struct Transaction {
-    /// Its number.
     pub number: u64,
     /// When it began.
     pub since_ms: u64,
-    /// Rows it will write.
+    /// Rows to write at commit.
     pub rows: Vec<u64>,
 }
 
-/// A batch under way.
+/// A running batch of statements.
 #[derive(Debug)]
 pub struct Running {
-    /// To be answered under this.
+    /// Identifies the response.
     pub ticket: Ticket,
-    /// All of it.
     pub statements: Vec<Statement>,
-    /// Answers of those that are done; their number is the place of the one that runs.
+    /// Replies to the completed statements. Their count is the index of the running one.
     pub replies: Vec<Reply>,
-    /// When the one that runs began.
+    /// When the running statement began.
     pub began_ms: u64,
-    /// What it waits for.
     pub wait: Option<Wait>,
 }
 
 /// What a statement waits for.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Wait {
-    /// The time.
+    /// A sleep until this time.
     Until(u64),
     /// The end of a long UPDATE, which then writes.
     Update(u64),
-    /// Acknowledgements of this entry of the binlog, since then.
+    /// Acknowledgements of this binlog entry, and when the wait began.
     Ack(usize, u64),
     /// The disk, at commit.
     Disk,
-    /// A new write: a switch that is about to be thrown, or a table lock; until then.
+    /// A new write is blocked by a pending read-only switch or a lock, with this deadline.
     Writes(u64),
-    /// `SET GLOBAL read_only` behind writers; until then.
+    /// `SET GLOBAL read_only` is blocked by writers, with this deadline.
     Switch(u64),
-    /// Transactions, until then.
+    /// A GTID set to be applied, with this deadline.
     Gtids(GtidSet, u64),
-    /// A slow STOP REPLICA, until then.
+    /// A slow STOP REPLICA that completes at this time.
     SlowStop(u64),
 }
 
 impl Wait {
-    /// When time alone ends it.
+    /// Returns the time at which the wait ends by itself, if any.
     pub fn until(&self) -> Option<u64> {
         match self {
             Self::Until(at) | Self::Update(at) | Self::Writes(at) | Self::Switch(at) => Some(*at),
@@ -103,14 +98,13 @@ impl Wait {
         }
     }
 
-    /// Whether it is in the middle of a write: the global read lock must wait for it.
+    /// Returns whether a write is in progress, for which the global read lock must wait.
     pub fn holds_writes(&self) -> bool {
         matches!(self, Self::Update(_) | Self::Ack(..) | Self::Disk)
     }
 }
 
 impl Session {
-    /// A fresh login.
     pub fn new(id: u64, no: SessionNo, account: Account, host: &str, now_ms: u64) -> Self {
         Self {
             id,
@@ -123,7 +117,7 @@ impl Session {
             inbox: VecDeque::new(),
             running: None,
             marks: Vec::new(),
-            // The servers' defaults are a year and a day.
+            // The defaults are a year on MySQL and a day on MariaDB.
             lock_wait_ms: 86_400_000,
             statement_ms: 0,
             table_lock: false,
@@ -133,39 +127,39 @@ impl Session {
         }
     }
 
-    /// What it waits for.
+    /// Returns what the running statement waits for.
     pub fn wait(&self) -> Option<&Wait> {
         self.running.as_ref()?.wait.as_ref()
     }
 
-    /// The statement it runs.
+    /// Returns the running statement.
     pub fn statement(&self) -> Option<&Statement> {
         let running = self.running.as_ref()?;
         running.statements.get(running.replies.len())
     }
 
-    /// Whether what its client sends is still taken.
+    /// Returns whether the session still accepts statements.
     pub fn takes_statements(&self) -> bool {
         !self.killed && !self.hung_up
     }
 
-    /// Whether nothing keeps it.
+    /// Returns whether the session can be removed.
     pub fn is_over(&self) -> bool {
         self.running.is_none() && (self.killed || (self.hung_up && self.inbox.is_empty()))
     }
 
-    /// Whether anything may come of looking at it.
+    /// Returns whether the session needs processing.
     pub fn has_work(&self) -> bool {
         self.running.is_some() || !self.inbox.is_empty() || self.is_over()
     }
 
-    /// Whether others' writes, or the global read lock, must wait for it.
+    /// Returns whether the global read lock must wait for this session.
     pub fn blocks_switch(&self) -> bool {
         self.table_lock || self.wait().is_some_and(Wait::holds_writes)
     }
 
-    /// Its line in the process list, with ages as the server tells them: MySQL the difference of two whole seconds;
-    /// transactions of both began at a whole second, rounded down.
+    /// Returns the session's process list entry, with ages rounded as on a real server. MySQL subtracts whole
+    /// seconds, and both flavors round a transaction's start down to a whole second.
     pub fn listed(&self, flavor: Flavor, now_ms: u64) -> Client {
         let whole = |ms: u64| ms / 1000 * 1000;
         let in_commit = matches!(self.wait(), Some(Wait::Ack(..) | Wait::Disk));

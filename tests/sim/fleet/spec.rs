@@ -1,4 +1,4 @@
-//! What a simulated server is before anything happens to it: its programme, its configuration file, its machine.
+//! The setup of a simulated server: its software, its configuration file and its machine.
 
 use quorate::model::{
     address::Address,
@@ -8,9 +8,7 @@ use quorate::model::{
 /// One server as its operator set it up.
 #[derive(Debug, Clone)]
 pub struct ServerSpec {
-    /// Dialect.
     pub flavor: Flavor,
-    /// Version.
     pub version: Version,
     /// `server_id`, unique in the fleet.
     pub server_id: u32,
@@ -18,9 +16,9 @@ pub struct ServerSpec {
     pub uuid: Option<String>,
     /// `server_uid` (MariaDB, where it has one).
     pub uid: Option<String>,
-    /// Where it listens, and what it reports.
+    /// The address that the server listens on and reports.
     pub address: Address,
-    /// Where it stands; means nothing to the fleet.
+    /// The server's datacenter. The fleet does not use it.
     pub datacenter: String,
     /// Semi-sync plug-ins are loaded (MySQL; MariaDB has them built in).
     pub semi_sync_plugins: bool,
@@ -32,7 +30,7 @@ pub struct ServerSpec {
     pub net_timeout_ms: u64,
     /// `max_connections`.
     pub max_connections: u32,
-    /// `sync_binlog`: with 0 a power failure takes what was written last.
+    /// `sync_binlog`. With 0, a power failure loses the latest writes.
     pub sync_binlog: u32,
     /// `innodb_flush_log_at_trx_commit`; shown, not simulated.
     pub flush_log: u32,
@@ -42,13 +40,13 @@ pub struct ServerSpec {
     pub gtid_strict: bool,
     /// From start to the first greeting, milliseconds.
     pub startup_ms: u64,
-    /// How long the applier works at one transaction, milliseconds.
+    /// Time that the applier needs per transaction.
     pub apply_ms: u64,
-    /// The switches in its configuration file, as they are after each start.
+    /// The configuration file.
     pub config: Config,
 }
 
-/// Switches a start sets, whatever `SET GLOBAL` said before it.
+/// Settings from the configuration file. A restart discards `SET GLOBAL` changes and applies these.
 #[derive(Debug, Clone, Default)]
 pub struct Config {
     /// `read_only`.
@@ -68,23 +66,23 @@ pub struct Config {
 /// The source side of semi-sync as configured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SemiSyncSource {
-    /// Time after which a commit is acknowledged alone, milliseconds.
+    /// Time after which a commit succeeds without acknowledgements.
     pub timeout_ms: u64,
-    /// Whether it waits with fewer ackers connected than it needs.
+    /// Whether commits still wait when too few semi-sync replicas are connected.
     pub wait_no_replica: bool,
     /// Acknowledgements a commit needs (MariaDB: 1).
     pub wait_for: u32,
 }
 
 impl Default for SemiSyncSource {
-    /// What the servers come with.
+    /// Returns the servers' defaults.
     fn default() -> Self {
         Self { timeout_ms: 10_000, wait_no_replica: true, wait_for: 1 }
     }
 }
 
 impl ServerSpec {
-    /// An ordinary server of the versions that were measured; its address is `db<number>:3306`.
+    /// Returns a typical server of the measured version, at `db<number>:3306`.
     pub fn ordinary(flavor: Flavor, number: u32) -> Self {
         let text = match flavor {
             Flavor::MySql => "9.7.4",
@@ -114,7 +112,7 @@ impl ServerSpec {
         }
     }
 
-    /// What it says of itself.
+    /// Returns the identity that the server reports.
     pub fn identity(&self) -> Identity {
         Identity {
             flavor: self.flavor,
@@ -124,29 +122,29 @@ impl ServerSpec {
         }
     }
 
-    /// Whether it knows the semi-sync variables.
+    /// Returns whether the server has the semi-sync variables.
     pub fn has_semi_sync(&self) -> bool {
         self.flavor == Flavor::MariaDb || self.semi_sync_plugins
     }
 }
 
-/// Who logs in, which is to say with which rights.
+/// A database account, which determines the privileges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Account {
-    /// Quorate's account, for looking.
+    /// Quorate's account, used for probing.
     Probe,
-    /// Quorate's account, for acting.
+    /// Quorate's account, used for steps.
     Executor,
-    /// The application: no administrative right.
+    /// The application, without administrative privileges.
     App,
-    /// An operator with every right.
+    /// An operator with all privileges.
     Admin,
     /// A replica's account.
     Replication,
 }
 
 impl Account {
-    /// The account's name in the process list.
+    /// Returns the user name shown in the process list.
     pub fn user(self) -> &'static str {
         match self {
             Self::Probe | Self::Executor => "quorate",
@@ -156,8 +154,9 @@ impl Account {
         }
     }
 
-    /// CONNECTION_ADMIN (MySQL) or READ ONLY ADMIN with CONNECTION ADMIN (MariaDB): writes under `read_only`, stays in
-    /// `offline_mode`, and has the connection above `max_connections`.
+    /// Returns whether the account has CONNECTION_ADMIN (MySQL), or READ ONLY ADMIN and CONNECTION ADMIN
+    /// (MariaDB). It can then write under `read_only`, stay in `offline_mode`, and use the extra connection
+    /// above `max_connections`.
     pub fn is_privileged(self) -> bool {
         matches!(self, Self::Probe | Self::Executor | Self::Admin)
     }

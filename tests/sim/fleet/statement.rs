@@ -1,4 +1,4 @@
-//! What is sent to a server and what comes back: statements as values, in place of SQL text.
+//! Statements and replies, represented as values instead of SQL text.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use quorate::model::{
     server::{Flavor, Identity, Version},
 };
 
-/// Error numbers that the servers give; those that the executor tells apart.
+/// The server error numbers that the simulation and the executor distinguish.
 pub mod code {
     /// Too many connections.
     pub const TOO_MANY_CONNECTIONS: u16 = 1040;
@@ -22,27 +22,27 @@ pub mod code {
     pub const NO_SUCH_THREAD: u16 = 1094;
     /// Not the owner of the thread.
     pub const NOT_OWNER: u16 = 1095;
-    /// No such table (the proof's schema is not there).
+    /// No such table (the schema for the test write is missing).
     pub const NO_SUCH_TABLE: u16 = 1146;
     /// Unknown system variable.
     pub const UNKNOWN_VARIABLE: u16 = 1193;
-    /// There is no such connection (MariaDB: the server is no replica).
+    /// No such master connection (MariaDB).
     pub const NO_CONNECTION: u16 = 1617;
     /// Lock wait timeout exceeded.
     pub const LOCK_WAIT_OVER: u16 = 1205;
     /// The replica has to be configured first.
     pub const NOT_CONFIGURED: u16 = 1200;
-    /// Its threads run; STOP first.
+    /// The replication threads must be stopped first.
     pub const MUST_STOP: u16 = 1198;
     /// The server runs with --read-only.
     pub const READ_ONLY: u16 = 1290;
-    /// The source's fatal answer to a receiver.
+    /// Fatal error from the source while reading the binlog.
     pub const SOURCE_FATAL: u16 = 1236;
     /// The applier cannot be stopped while the instance is locked for backup (MySQL).
     pub const LOCKED_FOR_BACKUP: u16 = 3857;
     /// Query execution was interrupted.
     pub const INTERRUPTED: u16 = 1317;
-    /// BIGINT UNSIGNED out of range: what guards raise.
+    /// BIGINT UNSIGNED out of range, which guard statements raise on purpose.
     pub const GUARD: u16 = 1690;
     /// `gtid_slave_pos` conflicts with the binlog (MariaDB).
     pub const POSITION_CONFLICT: u16 = 1947;
@@ -54,11 +54,11 @@ pub mod code {
     pub const OFFLINE: u16 = 3032;
     /// The channel does not exist (MySQL).
     pub const NO_CHANNEL: u16 = 3074;
-    /// Threads of the channel run; STOP first (MySQL).
+    /// The channel's threads must be stopped first (MySQL).
     pub const CHANNEL_RUNS: u16 = 3081;
-    /// The client's library: cannot connect.
+    /// Client library error: cannot connect.
     pub const CANNOT_CONNECT: u32 = 2003;
-    /// The client's library: lost connection.
+    /// Client library error: lost connection.
     pub const LOST: u32 = 2013;
 }
 
@@ -73,7 +73,7 @@ pub enum Statement {
     LockWaitTimeout(u64),
     /// `SET SESSION max_statement_time`, milliseconds (MariaDB); 0 for none.
     MaxStatementTime(u64),
-    /// Raises an error on any other server.
+    /// Raises an error unless the server has this identity.
     CheckIdentity(Identity),
     /// Raises an error while a commit waits for an acknowledgement.
     GuardNoWaiting,
@@ -81,16 +81,16 @@ pub enum Statement {
     GuardReadOnly,
     /// Lists the sessions whose commits wait for an acknowledgement.
     ListAckWaiters,
-    /// Which optional variables there are.
+    /// Reads the flavor, the version and which optional variables exist.
     AskProfile,
-    /// The facts as the real reader reads them; `true` for a full inventory.
+    /// Reads the facts as the product's probe does. `true` includes the full inventory.
     ReadFacts(bool),
-    /// Whether a write would wait for a lock if the server were opened now (`src/executor/opening.rs`).
+    /// Reads whether a lock would block writes if the server were made writable now.
     AskOpening,
 
-    /// `GET_LOCK(mark, 0)`, or who holds it.
+    /// `GET_LOCK(name, 0)`, which takes the session lock or returns its holder.
     TakeMark(String),
-    /// `IS_USED_LOCK` of each.
+    /// `IS_USED_LOCK` for each name.
     MarkHolders(Vec<String>),
     /// The client sessions of the process list.
     ListClients,
@@ -137,7 +137,7 @@ pub enum Statement {
     Insert(u64),
     /// A row written with `sql_log_bin=0`: it is in no binlog and has no GTID.
     InsertUnlogged(u64),
-    /// An UPDATE that runs so long, milliseconds, and is then committed.
+    /// An UPDATE that runs for this many milliseconds and then commits.
     LongUpdate(u64),
     /// `BEGIN`.
     Begin,
@@ -149,15 +149,15 @@ pub enum Statement {
     LockTables,
     /// `UNLOCK TABLES`.
     UnlockTables,
-    /// A backup takes its lock.
+    /// Takes a backup lock.
     LockForBackup(BackupLock),
-    /// It lets it go.
+    /// Releases the backup lock.
     UnlockForBackup,
-    /// `CREATE USER`: while it waits for an acknowledgement nobody can log in.
+    /// `CREATE USER`. While it waits for an acknowledgement, logins hang.
     CreateUser,
-    /// Makes a part of the schema of the proof by a write.
+    /// Creates part of the schema for the test write.
     CreateProof(ProofPart),
-    /// The proof by a write: recovery and epoch.
+    /// The test write after a promotion: recovery and epoch.
     WriteProof(String, u64),
     /// A statement that is logged and changes nothing. Its acknowledgement covers all earlier commits.
     EmptyCommit,
@@ -168,7 +168,8 @@ pub enum Statement {
 pub enum BackupLock {
     /// `LOCK INSTANCE FOR BACKUP` (MySQL): no DDL, and the applier cannot be stopped.
     Instance,
-    /// `FLUSH TABLES WITH READ LOCK`, `BACKUP STAGE BLOCK_COMMIT` (MariaDB): no write at all, the applier's neither.
+    /// `FLUSH TABLES WITH READ LOCK` or `BACKUP STAGE BLOCK_COMMIT` (MariaDB): blocks all writes, including
+    /// the applier's.
     Writes,
 }
 
@@ -179,26 +180,24 @@ pub enum Thread {
     Receiver,
     /// `SQL_THREAD`.
     Applier,
-    /// Both.
     Both,
 }
 
 impl Thread {
-    /// Whether the receiver is meant.
+    /// Returns whether this includes the receiver.
     pub fn receiver(self) -> bool {
         self != Self::Applier
     }
 
-    /// Whether the applier is meant.
+    /// Returns whether this includes the applier.
     pub fn applier(self) -> bool {
         self != Self::Receiver
     }
 }
 
-/// The options of CHANGE that matter here; positioning is by GTID always.
+/// The relevant options of `CHANGE REPLICATION SOURCE`. Positioning is always by GTID.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChangeSource {
-    /// Where from.
     pub source: Address,
     /// Heartbeat period, milliseconds.
     pub heartbeat_ms: u64,
@@ -208,17 +207,14 @@ pub struct ChangeSource {
     pub sets_auto_position: bool,
 }
 
-/// An error of the server to one statement.
+/// A server's error for one statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SqlError {
-    /// Its number.
     pub code: u16,
-    /// The server's words.
     pub message: String,
 }
 
 impl SqlError {
-    /// An error.
     pub fn new(code: u16, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
@@ -230,18 +226,18 @@ impl std::fmt::Display for SqlError {
     }
 }
 
-/// What one statement brought.
+/// The result of one statement.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
     /// OK, without rows.
     Ok,
-    /// Facts.
     Facts(Arc<ServerFacts>),
-    /// To [`Statement::AskOpening`]: whether it would.
+    /// To [`Statement::AskOpening`]: whether a lock would block writes.
     HeldOff(bool),
     /// To [`Statement::AskProfile`].
     Profile(Profile),
-    /// To [`Statement::TakeMark`]: `None` when it was taken, else who holds it (0: he ended just then).
+    /// To [`Statement::TakeMark`]: `None` if the lock was taken, otherwise its holder (0 if that session has
+    /// just ended).
     Mark(Option<u64>),
     /// To [`Statement::MarkHolders`] and [`Statement::ListAckWaiters`]: connection ids.
     Holders(Vec<u64>),
@@ -249,12 +245,10 @@ pub enum Reply {
     Clients(Vec<Client>),
 }
 
-/// What a server can be asked.
+/// A server's capabilities.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Profile {
-    /// Dialect.
     pub flavor: Flavor,
-    /// Version.
     pub version: Version,
     /// Semi-sync plug-ins are loaded.
     pub semi_sync: bool,
@@ -265,73 +259,66 @@ pub struct Profile {
 pub struct Client {
     /// Connection id.
     pub id: u64,
-    /// Account.
     pub user: String,
-    /// Where it comes from.
     pub host: String,
-    /// The server is killing it.
+    /// Whether the session is being killed.
     pub killed: bool,
-    /// It waits for its client.
+    /// Whether the session is waiting for its client.
     pub idle: bool,
-    /// Its statement.
+    /// The running statement.
     pub statement: String,
-    /// How long its statement has run, or it has been idle, milliseconds.
+    /// How long the statement has run, or the session has been idle.
     pub in_state_ms: u64,
-    /// Its open transaction: number and age in milliseconds.
+    /// The open transaction's number and age in milliseconds.
     pub transaction: Option<(u64, u64)>,
 }
 
-/// The answer to one round trip.
+/// The response to one round trip.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
-    /// Of the statements that were done, in order.
+    /// Replies to the statements that succeeded, in order.
     pub replies: Vec<Reply>,
-    /// The error to the one after those; later statements were not begun.
+    /// The error of the next statement. Later statements were not started.
     pub error: Option<SqlError>,
 }
 
-/// A session of a client.
+/// Identifies a client's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionNo(pub u64);
 
-/// One round trip of a session.
+/// Identifies one round trip of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// What a server sent to a client. Whether it arrives is the network's affair.
+/// What a server sent to a client. The network decides whether it arrives.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Happened {
-    /// An answer.
+    /// A response.
     Answered {
-        /// The session.
         session: SessionNo,
-        /// To what.
+        /// The round trip that this responds to.
         ticket: Ticket,
-        /// The answer.
         answer: Answer,
     },
     /// The server closed the connection, or its process ended.
     Closed {
-        /// The session.
         session: SessionNo,
-        /// In words.
+        /// A human-readable reason.
         why: String,
     },
 }
 
-/// What came of dialling a server.
+/// The result of a connection attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Dialled {
     /// Logged in.
     Greeted(SessionNo),
-    /// Nothing listens.
+    /// Nothing is listening.
     Refused,
-    /// No word comes: the process is frozen, the machine is dead, or logins hang.
+    /// No response: the process is frozen, the machine is off, or logins hang.
     Silent,
-    /// It has no connection left.
     TooManyConnections,
-    /// It is going down.
     ShuttingDown,
-    /// `offline_mode`, and the account may not enter then.
+    /// `offline_mode` is on and the account is unprivileged.
     OfflineMode,
 }

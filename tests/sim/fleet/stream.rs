@@ -1,4 +1,4 @@
-//! Replication streams: how transactions, acknowledgements and silence travel between two servers.
+//! Replication streams: how transactions, acknowledgements and heartbeats travel between two servers.
 
 use std::sync::Arc;
 
@@ -22,11 +22,8 @@ use super::{
 /// A TCP connection from a replica to its source.
 #[derive(Debug)]
 pub struct Stream {
-    /// Its number.
     pub id: u64,
-    /// The source.
     pub source: ServerNo,
-    /// The replica.
     pub replica: ServerNo,
     channel: String,
     up: Pipe<Up>,
@@ -58,18 +55,19 @@ enum Down {
         server_id: u32,
         semi_sync: bool,
     },
-    /// Nothing listens, or the account is turned away: with this error.
+    /// The connection or the login was refused, with this error.
     TurnedAway(u32, String),
-    /// The receiver stops for good.
+    /// An error that stops the receiver.
     Fatal(u32, String),
-    /// An entry of the source's binlog, and its place there.
+    /// An entry of the source's binlog, with its index.
     Event(usize, Arc<Txn>),
     Heartbeat,
     Fin,
 }
 
 impl Stream {
-    /// Whether it is of that source, which has waited since then for what its replica has said and sends again.
+    /// Returns whether this is an open stream of `source` on which the replica's packets have been blocked
+    /// since `since_ms`.
     pub(super) fn was_word_held_up(&self, source: ServerNo, since_ms: u64) -> bool {
         self.source == source && self.dump_open && self.up.was_held_up(since_ms)
     }
@@ -136,41 +134,41 @@ impl Fleet {
             dump_open: false,
             receiver_open: true,
         };
-        let look = stream.up.push(Up::Hello(Box::new(hello)), now, net.path(replica, source));
+        let poll_at = stream.up.push(Up::Hello(Box::new(hello)), now, net.path(replica, source));
         self.streams.push(stream);
-        self.wake(look, Item::Stream(id));
+        self.wake(poll_at, Item::Stream(id));
         self.wake(deadline, Item::Stream(id));
     }
 
-    fn receiver_fails(&mut self, replica: ServerNo, at: usize, code: u32, why: &str, again_ms: u64) {
-        self.receiver_waits(replica, at, again_ms);
+    fn receiver_fails(&mut self, replica: ServerNo, at: usize, code: u32, why: &str, retry_at_ms: u64) {
+        self.receiver_waits(replica, at, retry_at_ms);
         let error = Some((code, format!("Error connecting to source: {why}")));
         self.servers[replica.0].channels[at].receiver_error = error;
     }
 
-    /// It is not connected and will dial then. A connection that was lost is no error yet: only dialling is one.
-    fn receiver_waits(&mut self, replica: ServerNo, at: usize, again_ms: u64) {
+    /// Schedules a reconnect. A lost connection sets no error; only a failed connection attempt does.
+    fn receiver_waits(&mut self, replica: ServerNo, at: usize, retry_at_ms: u64) {
         let server = &mut self.servers[replica.0];
         let channel = &mut server.channels[at];
         channel.flow.settle(self.now_ms);
         channel.flow.on = false;
-        channel.receiver = Receiver::Waiting(again_ms);
+        channel.receiver = Receiver::Waiting(retry_at_ms);
         server.semi.replica_on = false;
         server.facts_stale = true;
-        self.wake(again_ms, Item::Server(replica));
+        self.wake(retry_at_ms, Item::Server(replica));
     }
 
-    /// What is due on one stream.
+    /// Processes everything that is due on one stream.
     pub(super) fn look_at_stream(&mut self, id: u64, net: &mut dyn Net) {
         let now = self.now_ms;
         let Some(stream) = self.stream_mut(id) else { return };
         let (source, replica) = (stream.source, stream.replica);
-        let looks = [
+        let poll_times = [
             stream.up.retry(now, || net.path(replica, source)),
             stream.down.retry(now, || net.path(source, replica)),
         ];
-        for look in looks.into_iter().flatten() {
-            self.wake(look, Item::Stream(id));
+        for poll_at in poll_times.into_iter().flatten() {
+            self.wake(poll_at, Item::Stream(id));
         }
         self.deliver_up(id, net);
         self.deliver_down(id, net);
@@ -187,7 +185,7 @@ impl Fleet {
             let Some(at) = self.streams.iter().position(|stream| stream.id == id) else { return };
             let source = self.streams[at].source;
             let host = &self.servers[source.0];
-            // A frozen process' kernel keeps what comes.
+            // The kernel buffers packets for a frozen process.
             if host.frozen && !host.dark {
                 return;
             }
@@ -255,7 +253,7 @@ impl Fleet {
             reports: hello.reports,
             semi_sync: hello.semi_sync,
             sent: from,
-            // Everything before it is there.
+            // The replica already has all earlier entries.
             acked: from,
             known: hello.known,
             known_until: until,
@@ -268,7 +266,7 @@ impl Fleet {
         self.servers[source.0].acknowledged(id, from);
     }
 
-    /// A replica that connects anew ends the dump thread it left behind.
+    /// Ends the zombie dump threads of a replica that has reconnected.
     fn end_zombies(&mut self, source: ServerNo, replica: &Identity) {
         let left: Vec<u64> = self.servers[source.0]
             .dumps
@@ -279,7 +277,7 @@ impl Fleet {
         left.into_iter().for_each(|stream| self.end_dump(stream));
     }
 
-    /// The source's end is closed; the other side is not told.
+    /// Closes the source's end without notifying the replica.
     pub(super) fn end_dump(&mut self, id: u64) {
         let Some(stream) = self.stream_mut(id) else { return };
         stream.dump_open = false;
@@ -292,14 +290,14 @@ impl Fleet {
         self.due(Item::Server(source));
     }
 
-    /// The source's end is closed, and says so.
+    /// Closes the source's end and notifies the replica.
     pub(super) fn close_dump(&mut self, id: u64, net: &mut dyn Net) {
         self.end_dump(id);
         self.send_down(id, Down::Fin, net);
     }
 
-    /// The replica's end is closed, and says so. A source that it has not logged in to hears nothing of it any more:
-    /// a login takes several round trips, and one that came late would end the dump of the next.
+    /// Closes the replica's end and notifies the source. An undelivered login is dropped instead: a real
+    /// login takes several round trips, and delivering it late would end the next connection's dump thread.
     pub(super) fn close_receiver(&mut self, id: u64, net: &mut dyn Net) {
         let now = self.now_ms;
         let Some(stream) = self.stream_mut(id) else { return };
@@ -309,18 +307,18 @@ impl Fleet {
             stream.up.clear();
             return self.due(Item::Stream(id));
         }
-        let look = stream.up.push(Up::Fin, now, net.path(stream.replica, stream.source));
-        self.wake(look, Item::Stream(id));
+        let poll_at = stream.up.push(Up::Fin, now, net.path(stream.replica, stream.source));
+        self.wake(poll_at, Item::Stream(id));
     }
 
     fn send_down(&mut self, id: u64, message: Down, net: &mut dyn Net) {
         let now = self.now_ms;
         let Some(stream) = self.stream_mut(id) else { return };
-        let look = stream.down.push(message, now, net.path(stream.source, stream.replica));
-        self.wake(look, Item::Stream(id));
+        let poll_at = stream.down.push(message, now, net.path(stream.source, stream.replica));
+        self.wake(poll_at, Item::Stream(id));
     }
 
-    /// Sends the replicas what the binlog has for them.
+    /// Sends each replica the binlog entries that it lacks.
     pub(super) fn dump_binlog(&mut self, source: ServerNo, net: &mut dyn Net) {
         if !self.servers[source.0].runs() {
             return;
@@ -360,7 +358,7 @@ impl Fleet {
         }
     }
 
-    /// Whether the stream goes on.
+    /// Handles a message from the source, and returns whether the stream stays open.
     fn take_down(&mut self, id: u64, replica: ServerNo, message: Down, net: &mut dyn Net) -> bool {
         let now = self.now_ms;
         let server = &mut self.servers[replica.0];
@@ -400,7 +398,7 @@ impl Fleet {
                 server.channels[at].flow.beat(now);
                 self.reflow = true;
             }
-            // It tries again at once, and then at its interval.
+            // The receiver reconnects at once, and then at its retry interval.
             Down::Fin => {
                 self.close_receiver(id, net);
                 self.receiver_waits(replica, at, now);
@@ -410,7 +408,7 @@ impl Fleet {
         true
     }
 
-    /// A transaction goes into the relay log, and is acknowledged once it is there.
+    /// Writes a transaction to the relay log and, with semi-sync, acknowledges it.
     fn receive(
         &mut self,
         id: u64,
@@ -446,7 +444,7 @@ impl Fleet {
         }
     }
 
-    /// A heartbeat that cannot be counted on the quiet is sent as a packet.
+    /// Sends a heartbeat as a real packet when heartbeats cannot be computed on demand.
     fn beat(&mut self, id: u64, net: &mut dyn Net) {
         let now = self.now_ms;
         let Some((source, quiet)) =
@@ -473,7 +471,7 @@ impl Fleet {
         channels.iter_mut().find(|channel| running(channel.receiver)).map(|channel| &mut channel.flow)
     }
 
-    /// A receiver that hears nothing for `replica_net_timeout` dials anew; so does one whose dialling takes so long.
+    /// Reconnects a receiver that has received nothing, or has been connecting, for `replica_net_timeout`.
     fn give_up_waiting(&mut self, id: u64, net: &mut dyn Net) {
         let now = self.now_ms;
         let Some(replica) = self.stream_mut(id).filter(|s| s.receiver_open).map(|s| s.replica) else {
@@ -503,7 +501,7 @@ impl Fleet {
         }
     }
 
-    /// Finds out anew on which streams heartbeats flow.
+    /// Recomputes on which streams heartbeats get through.
     pub(super) fn find_flows(&mut self, net: &mut dyn Net) {
         self.reflow = false;
         let now = self.now_ms;
@@ -516,7 +514,7 @@ impl Fleet {
             let on = dump_open && clear && alive && path.is_some();
             flow.settle(now);
             if on && !flow.on && flow.next_ms < now {
-                // It was due while the source could not send it.
+                // The heartbeat became due while the source could not send it.
                 flow.next_ms = now + path.unwrap_or(0);
             }
             flow.on = on;
@@ -526,7 +524,7 @@ impl Fleet {
         }
     }
 
-    /// The ends that a process had of its streams are gone with it.
+    /// Closes the stream ends of a process that has exited.
     pub(super) fn end_streams_of(&mut self, server: ServerNo, net: &mut dyn Net) {
         let dark = self.servers[server.0].dark;
         let ends: Vec<(u64, bool, bool)> = self
@@ -546,7 +544,7 @@ impl Fleet {
                     if let Some(stream) = self.stream_mut(id) {
                         stream.receiver_open = false;
                         stream.down.clear();
-                        // Nobody is left to send it again.
+                        // The sender is gone, so nothing is retransmitted.
                         stream.up.clear();
                     }
                 }
@@ -555,7 +553,7 @@ impl Fleet {
         }
     }
 
-    /// Streams with an end on this server are looked at.
+    /// Schedules all streams of this server for processing.
     pub(super) fn look_at_streams_of(&mut self, server: ServerNo) {
         let ids: Vec<u64> =
             self.streams.iter().filter(|s| s.source == server || s.replica == server).map(|s| s.id).collect();
@@ -563,7 +561,8 @@ impl Fleet {
     }
 }
 
-/// MySQL numbers what stops a receiver for good apart from the source's own error.
+/// Returns the error code of a fatal receiver error. MySQL has its own code for it, distinct from the
+/// source's.
 fn fatal(flavor: Flavor) -> u32 {
     match flavor {
         Flavor::MySql => 13_114,
