@@ -1,5 +1,6 @@
-//! How the executor carries out each action, in statements of the simulated fleet: the same order, guards and ends as
-//! `src/executor`. The world gives a [`Wire`]: one session with the network and the time around it.
+//! The simulated executor. It performs each action with simulated statements, in the same order and with the
+//! same guards and outcomes as `src/executor`. The caller supplies a [`Wire`]: a session with its network and
+//! clock.
 
 mod apply;
 mod fence;
@@ -23,21 +24,22 @@ use quorate::{
 
 use super::statement::{Answer, Profile, Reply, SqlError, Statement, code};
 
-/// The session is gone, or no answer came before the step's deadline: what was sent may still land.
+/// The session was closed, or no response came before the step's deadline. Statements already sent may still
+/// be executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gone(pub String);
 
-/// One executor session for the time of one step.
+/// An executor session for the duration of one step.
 pub trait Wire: Send {
-    /// One round trip, awaited until the step's deadline at the latest. After an error the session is never used again.
+    /// Makes one round trip, waiting until the step's deadline at most. After an error the session is never
+    /// used again.
     fn send(&mut self, statements: Vec<Statement>) -> impl Future<Output = Result<Answer, Gone>> + Send;
-    /// Lets time pass.
     fn sleep(&mut self, ms: u64) -> impl Future<Output = ()> + Send;
-    /// Milliseconds until the step's deadline.
+    /// Returns the milliseconds until the step's deadline.
     fn left_ms(&self) -> u64;
-    /// Whether the permit still holds.
+    /// Returns whether the permit is still valid.
     fn permitted(&self) -> bool;
-    /// The permit's term.
+    /// Returns the permit's term.
     fn term(&self) -> u64;
 }
 
@@ -46,31 +48,30 @@ pub trait Wire: Send {
 pub struct Node {
     /// Name of the group.
     pub group: String,
-    /// Its number.
+    /// The node's id.
     pub number: u64,
-    /// Numbers of the group's nodes, as far as it has heard.
+    /// The ids of the group's nodes that this node knows.
     pub nodes: Vec<u64>,
 }
 
-/// What is known of a session from its opening on; kept with it from step to step.
+/// The state of a session that is kept from step to step.
 #[derive(Debug, Clone)]
 pub struct Slot {
-    /// What the server can be asked.
     pub profile: Profile,
-    /// An earlier session of this node that still holds its mark.
+    /// An earlier session of this node that still holds the session lock.
     pub predecessor: Option<u64>,
-    /// Whether the session can still be used; after a step that lost it, the next one opens another.
+    /// Whether the session can still be used. If a step lost it, the next step opens another.
     pub is_open: bool,
-    /// The term in which other nodes' sessions were seen gone.
+    /// The term in which the other nodes' sessions were verified to be gone.
     pub alone_in: Option<u64>,
-    /// What the last reading over it said was executed: no less as long as the session lives.
+    /// The executed GTID set at the last read. It cannot shrink while the session lives.
     pub executed: Option<GtidSet>,
 }
 
-/// How many seconds a session's statements wait for locks, unless they say otherwise (`SessionOptions::lock_wait_s`).
+/// Default `lock_wait_timeout` of a session (`SessionOptions::lock_wait_s`).
 const LOCK_WAIT_S: u64 = 1;
 
-/// Makes a session that has just logged in ready: its settings, the node's mark, what the server is.
+/// Prepares a new session: applies its settings, takes the session lock and reads the server's profile.
 pub async fn open(wire: &mut impl Wire, node: &Node) -> Result<Slot, Gone> {
     let first = wire.send(vec![Statement::LockWaitTimeout(LOCK_WAIT_S), take_mark(node)]).await?;
     let predecessor = holder(first.replies.last());
@@ -79,11 +80,11 @@ pub async fn open(wire: &mut impl Wire, node: &Node) -> Result<Slot, Gone> {
         Some(Reply::Profile(profile)) => {
             Ok(Slot { profile, predecessor, is_open: true, alone_in: None, executed: None })
         }
-        _ => Err(Gone("it does not say what it is".to_owned())),
+        _ => Err(Gone("the server did not report its profile".to_owned())),
     }
 }
 
-/// What the keeper of an idle session sends each ten seconds, or sooner while the mark is somebody else's.
+/// Pings an idle session, or retries taking the session lock if another session holds it.
 pub async fn ping(wire: &mut impl Wire, node: &Node, slot: &mut Slot) -> Result<(), Gone> {
     match slot.predecessor {
         None => drop(wire.send(vec![Statement::Ping]).await?),
@@ -92,15 +93,15 @@ pub async fn ping(wire: &mut impl Wire, node: &Node, slot: &mut Slot) -> Result<
     Ok(())
 }
 
-/// Carries out one step over a session that is open; `slot.is_open` tells afterwards whether it still is.
+/// Runs one step over an open session. Afterwards the session state shows whether it is still open.
 pub async fn run<W: Wire>(wire: &mut W, node: &Node, slot: &mut Slot, step: &Step) -> StepEnd {
     let mut run = Run { wire, node, slot, step, changed: false, notes: Vec::new(), held_off: false };
     let end = run.perform(&step.action).await.unwrap_or_else(|end| end);
     run.finish(end)
 }
 
-/// An earlier session of this node still holds the mark: it is killed and seen gone, and the mark taken, before this one is
-/// used. Whether the mark was taken just now.
+/// Kills an earlier session of this node that still holds the session lock, and takes the lock. Returns
+/// whether the lock was taken by this call.
 pub async fn end_predecessor(
     wire: &mut impl Wire,
     node: &Node,
@@ -111,13 +112,13 @@ pub async fn end_predecessor(
     if before.is_some() {
         let answer = wire.send(vec![Statement::CheckIdentity(identity.clone())]).await?;
         if let Some(error) = answer.error {
-            return Err(Gone(format!("it is not {identity}: {error}")));
+            return Err(Gone(format!("the server is not {identity}: {error}")));
         }
     }
     while let Some(holder) = slot.predecessor {
         if wire.left_ms() <= sessions::LOOK_AFTER_MS {
             return Err(Gone(format!(
-                "an earlier executor session of this node, connection {holder}, is still there"
+                "an earlier executor session of this node (connection {holder}) is still open"
             )));
         }
         match holder != 0 && killed.insert(holder) {
@@ -129,7 +130,7 @@ pub async fn end_predecessor(
     Ok(before.is_some())
 }
 
-/// The mark of a node's session (`src/executor/mark.rs`).
+/// Returns the name of a node's session lock, as the real executor builds it.
 pub fn mark(group: &str, node: u64) -> String {
     format!("quorate/exec/{group}/{node}")
 }
@@ -145,7 +146,7 @@ fn holder(reply: Option<&Reply>) -> Option<u64> {
     }
 }
 
-/// One step under way.
+/// A running step.
 struct Run<'a, W> {
     wire: &'a mut W,
     node: &'a Node,
@@ -154,15 +155,15 @@ struct Run<'a, W> {
     /// Whether a statement of this step changed anything.
     changed: bool,
     notes: Vec<String>,
-    /// Whether writes would wait if the server were opened, by the last reading of a step that asks.
+    /// Whether a lock would block writes, according to the last read that checked.
     held_off: bool,
 }
 
 /// Why a batch ended early.
 enum Stopped {
-    /// The server refused the statement with that number (from 0); those before it are done.
+    /// The statement at this index failed. The earlier ones succeeded.
     At(usize, SqlError),
-    /// The step is over.
+    /// The step has ended.
     End(StepEnd),
 }
 
@@ -186,7 +187,7 @@ impl<W: Wire> Run<'_, W> {
             Action::MakeWritable { must_hold } => self.make_writable(must_hold).await,
             Action::MakeReadOnly { lock_wait_s } => self.make_read_only(*lock_wait_s).await,
             Action::VerifyWrite { recovery, epoch } => self.verify_write(recovery, *epoch).await,
-            // Simulated servers show no marks, so that nobody makes any.
+            // Simulated servers report no ownership markers, so the product never writes one.
             Action::Mark { .. } => Err(StepEnd::Refused { why: "not simulated".into() }),
             // Simulated servers have no events.
             Action::EnableEvents { .. } => Err(StepEnd::Refused { why: "not simulated".into() }),
@@ -204,11 +205,11 @@ impl<W: Wire> Run<'_, W> {
         self.step.target.identity.flavor
     }
 
-    /// *Refused*, or *unknown* when something was changed already.
+    /// Returns a refusal, or an unknown outcome if the step has already changed something.
     fn refuse(&self, why: impl Into<String>) -> StepEnd {
         match self.changed {
             false => StepEnd::Refused { why: why.into() },
-            true => StepEnd::Unknown { why: format!("after a part of it was done: {}", why.into()) },
+            true => StepEnd::Unknown { why: format!("the step was only partly carried out: {}", why.into()) },
         }
     }
 
@@ -226,10 +227,10 @@ impl<W: Wire> Run<'_, W> {
             return Err(self.refuse("the permit has expired"));
         }
         if self.wire.left_ms() == 0 {
-            return Err(self.refuse("the deadline has passed"));
+            return Err(self.refuse("the step's deadline has passed"));
         }
         if !self.slot.is_open {
-            return Err(self.unknown("the session is gone"));
+            return Err(self.unknown("the session was closed"));
         }
         match self.wire.send(statements).await {
             Ok(answer) => Ok(answer),
@@ -246,25 +247,25 @@ impl<W: Wire> Run<'_, W> {
         match (answer.error, answer.replies.into_iter().next_back()) {
             (Some(error), _) => Err(self.refuse(error.to_string())),
             (None, Some(reply)) => Ok(reply),
-            (None, None) => Err(self.unknown("an empty answer")),
+            (None, None) => Err(self.unknown("the response was empty")),
         }
     }
 
-    /// What stands before the statements of a step.
+    /// Returns the guard statements that precede a step's own.
     fn lead(&self) -> Vec<Statement> {
         let mut lead = Vec::with_capacity(8);
         if self.flavor() == Flavor::MariaDb {
-            // A statement whose sender gave up ends a second later.
+            // A statement whose sender has timed out is stopped a second later.
             lead.push(Statement::MaxStatementTime(self.wire.left_ms() + 1_000));
         }
-        // The executor's planted mistake is the recipe's, too.
+        // This mutant of the real executor applies to the simulated one too.
         if !planted(Mistake::IdentityNotChecked) {
             lead.push(Statement::CheckIdentity(self.step.target.identity.clone()));
         }
         lead
     }
 
-    /// Runs `statements` under the identity guard and reads the facts behind them, all in one round trip.
+    /// Runs `statements` after the identity guard and then reads the facts, all in one round trip.
     async fn change(&mut self, statements: &[Statement]) -> Result<Arc<ServerFacts>, Stopped> {
         Ok(self.change_and_read(statements).await?.0)
     }
@@ -283,7 +284,7 @@ impl<W: Wire> Run<'_, W> {
         result
     }
 
-    /// The facts, and the replies before them.
+    /// Runs guarded statements, and returns the facts and the replies that precede them.
     async fn guarded(&mut self, statements: &[Statement]) -> Result<(Arc<ServerFacts>, Vec<Reply>), Stopped> {
         let mut all = self.lead();
         let lead = all.len();
@@ -307,7 +308,7 @@ impl<W: Wire> Run<'_, W> {
                     self.slot.executed = Some(facts.executed.clone());
                     Ok((facts, replies))
                 }
-                _ => Err(Stopped::End(self.unknown("no facts"))),
+                _ => Err(Stopped::End(self.unknown("the server did not report its state"))),
             },
         }
     }
@@ -318,25 +319,25 @@ impl<W: Wire> Run<'_, W> {
         }
         let seen = match self.send(vec![Statement::ReadFacts(false)]).await.map(|mut a| a.replies.pop()) {
             Ok(Some(Reply::Facts(facts))) => facts.identity.to_string(),
-            _ => "somebody else".to_owned(),
+            _ => "an unknown server".to_owned(),
         };
         let target = &self.step.target;
         self.refuse(format!("{} is {seen}, not {}", target.address, target.identity))
     }
 
-    /// The same, for statements that change nothing.
+    /// Runs guarded statements that change nothing, and returns the facts.
     async fn look(&mut self, statements: &[Statement]) -> Result<Arc<ServerFacts>, StepEnd> {
         let result = self.guarded(statements).await;
         result.map(|(facts, _)| facts).map_err(|stopped| self.ended(stopped))
     }
 
-    /// The same, for statements of which none may fail.
+    /// Runs guarded statements that change the server. Any failure ends the step.
     async fn change_all(&mut self, statements: &[Statement]) -> Result<Arc<ServerFacts>, StepEnd> {
         let result = self.change(statements).await;
         result.map_err(|stopped| self.ended(stopped))
     }
 
-    /// What a refused statement means for the step where nothing special is known about it.
+    /// Converts a failed batch into the step's outcome, for errors that need no special handling.
     fn ended(&self, stopped: Stopped) -> StepEnd {
         match stopped {
             Stopped::End(end) => end,
@@ -353,7 +354,7 @@ impl<W: Wire> Run<'_, W> {
             StepEnd::Done(report) => {
                 let own = Some(report.note.clone()).filter(|note| !note.is_empty());
                 let note = own.into_iter().chain(self.notes).collect::<Vec<_>>().join("; ");
-                let held_off = self.held_off.then(|| "a lock holds writes off".to_owned());
+                let held_off = self.held_off.then(|| "a lock blocks writes".to_owned());
                 let held_off = held_off.filter(|_| !self.step.brief);
                 let facts =
                     report.facts.map(|facts| if self.step.brief { Box::new(briefly(*facts)) } else { facts });
@@ -364,7 +365,7 @@ impl<W: Wire> Run<'_, W> {
     }
 }
 
-/// Without what a brief step does not ask for.
+/// Removes the facts that a brief step does not read.
 fn briefly(mut facts: ServerFacts) -> ServerFacts {
     let semi = &mut facts.semi_sync;
     (semi.source_status, semi.source_clients, semi.source_waiting, semi.replica_status) =
@@ -372,7 +373,7 @@ fn briefly(mut facts: ServerFacts) -> ServerFacts {
     ServerFacts { started_at_s: None, uptime_s: None, connections: None, claims: None, ..facts }
 }
 
-/// What a session sets for itself, or asks, changes no server.
+/// Returns whether the statement changes the server. Session settings and queries do not.
 fn is_change(statement: &Statement) -> bool {
     !matches!(
         statement,
@@ -386,12 +387,11 @@ fn is_change(statement: &Statement) -> bool {
     )
 }
 
-/// Done, with the facts read at its end.
+/// Returns a successful outcome with the facts read at the end of the step.
 fn done(facts: Arc<ServerFacts>) -> StepEnd {
     StepEnd::Done(StepReport { facts: Some(Box::new(Arc::unwrap_or_clone(facts))), ..StepReport::default() })
 }
 
-/// The channel of that name.
 fn channel<'a>(facts: &'a ServerFacts, name: &str) -> Option<&'a Channel> {
     facts.channels.iter().find(|channel| channel.name.eq_ignore_ascii_case(name))
 }

@@ -1,4 +1,4 @@
-//! `src/executor/actions/apply.rs`.
+//! Simulates the executor's actions that apply the relay log and detach a replica.
 
 use std::sync::Arc;
 
@@ -16,16 +16,16 @@ use quorate::{
 use super::super::statement::{Statement, Thread, code};
 use super::{Run, Stopped, Wire, channel, done};
 
-/// One wait on the server, milliseconds.
+/// Maximum length of one wait on the server.
 const SLICE_MS: u64 = 250;
-/// Between two looks where there is nothing on the server to wait for, milliseconds.
+/// Polling interval when there is nothing to wait for on the server.
 const LOOK_AFTER_MS: u64 = 5;
-/// How long a drained server on which writes would wait is asked again, milliseconds.
+/// How long a caught-up server is rechecked while a lock blocks writes on it.
 const HELD_OFF_FOR_MS: u64 = 500;
-/// Kept back from the deadline for the last answer, milliseconds.
+/// Time reserved before the deadline for the last response.
 const RESERVE_MS: u64 = 50;
 
-/// Why a source is forgotten later.
+/// Errors after which removing the channel is postponed.
 const FORGET_LATER: [u16; 2] = [code::LOCKED_FOR_BACKUP, code::LOCK_WAIT_OVER];
 
 impl<W: Wire> Run<'_, W> {
@@ -48,7 +48,9 @@ impl<W: Wire> Run<'_, W> {
                     true => Ok(done(facts)),
                     false => {
                         let missing = until.subtract(&facts.executed);
-                        Err(self.refuse(format!("there is no such channel, and {missing} is missing")))
+                        Err(self.refuse(format!(
+                            "the replication channel does not exist, and {missing} is missing"
+                        )))
                     }
                 };
             };
@@ -80,9 +82,11 @@ impl<W: Wire> Run<'_, W> {
         if facts.executed.contains(until) {
             return Ok(done(facts));
         }
-        let Some(found) = channel(&facts, name) else { return Err(self.refuse("there is no such channel")) };
+        let Some(found) = channel(&facts, name) else {
+            return Err(self.refuse("the replication channel does not exist"));
+        };
         if let Some((code, text)) = found.applier_error.as_ref().filter(|_| !found.applier_running) {
-            return Err(self.refuse(format!("the applier stopped: {text} ({code})")));
+            return Err(self.refuse(format!("the SQL thread stopped: {text} ({code})")));
         }
         if found.delay_s > 0 || start_would_lose(self.flavor(), &facts, found) {
             return Err(self.refuse("keeping the relay log over a change of the channel is not simulated"));
@@ -102,10 +106,12 @@ impl<W: Wire> Run<'_, W> {
     ) -> Result<Arc<ServerFacts>, StepEnd> {
         let mut facts = self.change_all(&[Statement::Start(name.to_owned(), Thread::Applier)]).await?;
         loop {
-            let Some(found) = channel(&facts, name) else { return Err(self.unknown("the channel is gone")) };
+            let Some(found) = channel(&facts, name) else {
+                return Err(self.unknown("the replication channel no longer exists"));
+            };
             if !found.applier_running {
                 let why = found.applier_error.as_ref().map(|(code, text)| format!(": {text} ({code})"));
-                return Err(self.refuse(format!("the applier stopped again{}", why.unwrap_or_default())));
+                return Err(self.refuse(format!("the SQL thread stopped again{}", why.unwrap_or_default())));
             }
             if facts.executed.contains(received) {
                 return Ok(facts);
@@ -118,7 +124,7 @@ impl<W: Wire> Run<'_, W> {
         }
     }
 
-    /// How long the next wait on the server may be; zero where there is no time for one.
+    /// Returns the length of the next wait on the server, or zero if no time is left.
     fn slice_ms(&self) -> u64 {
         self.wire.left_ms().saturating_sub(RESERVE_MS).min(SLICE_MS)
     }
@@ -126,12 +132,13 @@ impl<W: Wire> Run<'_, W> {
     fn cannot_apply(&self, facts: &ServerFacts, channel: &Channel, started: bool) -> Result<(), StepEnd> {
         if start_would_lose(self.flavor(), facts, channel) {
             return Err(self.refuse(
-                "both threads are stopped while relay log is not applied: MariaDB would delete it at the start",
+                "both replication threads are stopped with unapplied relay log, which MariaDB would \
+                 delete when they start",
             ));
         }
         match &channel.applier_error {
             Some((code, text)) if started => {
-                Err(StepEnd::Refused { why: format!("the applier stopped: {text} ({code})") })
+                Err(StepEnd::Refused { why: format!("the SQL thread stopped: {text} ({code})") })
             }
             _ => Ok(()),
         }
@@ -145,18 +152,20 @@ impl<W: Wire> Run<'_, W> {
             self.prove_applied(&facts, name, until)?;
         }
         if channel(&facts, name).is_none() {
-            self.note("there is no such channel");
+            self.note("the replication channel does not exist");
             return Ok(done(facts));
         }
         let statements =
             [Statement::Stop(name.to_owned(), Thread::Both), Statement::ResetAll(name.to_owned())];
         match self.change(&statements).await {
             Ok(after) if channel(&after, name).is_none() => Ok(done(after)),
-            Ok(_) => Err(self.unknown("the channel is still there")),
+            Ok(_) => Err(self.unknown("the replication channel still exists after it was reset")),
             Err(Stopped::At(_, error)) if FORGET_LATER.contains(&error.code) => {
                 let facts = self.facts().await?;
                 self.prove_applied(&facts, name, until)?;
-                self.note(format!("nothing is received any more; its source is not forgotten yet: {error}"));
+                self.note(format!(
+                    "the IO thread is stopped, but the channel could not be removed yet: {error}"
+                ));
                 Ok(done(facts))
             }
             Err(stopped) => Err(self.ended(stopped)),
@@ -169,7 +178,8 @@ impl<W: Wire> Run<'_, W> {
         }
         match channel(facts, name) {
             Some(found) if !is_applied(facts, found) => {
-                Err(self.refuse(format!("relay log is not applied: {}", missing(facts, found, until))))
+                Err(self
+                    .refuse(format!("the relay log is not fully applied: {}", missing(facts, found, until))))
             }
             _ => Ok(()),
         }
@@ -181,7 +191,7 @@ fn missing(facts: &ServerFacts, channel: &Channel, until: &GtidSet) -> String {
     goal.merge(&channel.received);
     let rest = goal.subtract(&facts.executed);
     match rest.is_empty() {
-        true => "relay log not at its end".to_owned(),
+        true => "the end of the relay log has not been reached".to_owned(),
         false => format!("{} transactions missing ({rest})", facts.executed.lacks(&goal)),
     }
 }

@@ -1,4 +1,4 @@
-//! `src/executor/actions/fence.rs`.
+//! Simulates the executor's actions that fence a server and make it read-only or writable.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use quorate::{
 use super::super::statement::{Client, Statement, code};
 use super::{Run, Stopped, Wire, done};
 
-/// `lock_wait_timeout` of a first, polite attempt, seconds.
+/// `lock_wait_timeout` of the first attempt, which kills no sessions.
 const LOCK_WAIT_S: u64 = 1;
-/// Pause between two looks at sessions that are being killed, milliseconds.
+/// Polling interval for sessions that are being killed.
 const LOOK_AFTER_MS: u64 = 5;
 
 fn read_only_on(flavor: Flavor, lock_wait_s: u64) -> Vec<Statement> {
@@ -39,7 +39,7 @@ fn fenced(facts: Arc<ServerFacts>, killed: u32) -> StepEnd {
 
 impl<W: Wire> Run<'_, W> {
     fn not_so(&self) -> StepEnd {
-        self.unknown("switched on, but the server says that it is not")
+        self.unknown("read-only was set, but the server still reports that it is writable")
     }
 
     pub(super) async fn make_read_only(&mut self, lock_wait_s: u64) -> Result<StepEnd, StepEnd> {
@@ -49,10 +49,11 @@ impl<W: Wire> Run<'_, W> {
             Err(Stopped::At(1, error)) if error.code == code::LOCK_WAIT_OVER => {
                 let facts = self.facts().await?;
                 match is_fenced(&facts) || facts.read_only {
-                    true => Err(self.unknown(format!("it is read-only only in part: {error}"))),
+                    true => Err(self.unknown(format!("the server is only partly read-only: {error}"))),
                     false => Err(StepEnd::Refused {
                         why: format!(
-                            "running statements or commits did not end within {lock_wait_s} s: {error}"
+                            "running statements or commits did not finish within {lock_wait_s} s: \
+                             {error}"
                         ),
                     }),
                 }
@@ -65,14 +66,15 @@ impl<W: Wire> Run<'_, W> {
         if !self.slot.executed.as_ref().is_some_and(|seen| seen.contains(must_hold)) {
             let lost = must_hold.subtract(&self.facts().await?.executed);
             if !lost.is_empty() {
-                let why = format!("it lacks {lost}, which it must hold: it lost that since it was drained");
+                let why =
+                    format!("it has lost the required transactions {lost} since it applied its relay log");
                 return Err(self.refuse(why));
             }
         }
         let after = self.change_all(&[Statement::ReadOnly(false)]).await?;
         match after.writable() {
             true => Ok(done(after)),
-            false => Err(self.unknown("read_only is off, but offline_mode keeps clients out")),
+            false => Err(self.unknown("read_only is off, but offline_mode still rejects clients")),
         }
     }
 
@@ -85,7 +87,7 @@ impl<W: Wire> Run<'_, W> {
             Ok(after) if is_fenced(&after) => return self.end_clients(after, 0).await,
             Ok(_) => return Err(self.not_so()),
             Err(Stopped::At(0, error)) if error.code == code::GUARD => {
-                self.note("commits were waiting for an acknowledgement");
+                self.note("commits were waiting for a semi-sync acknowledgement");
                 true
             }
             Err(Stopped::At(_, error)) if error.code == code::LOCK_WAIT_OVER => {
@@ -128,11 +130,11 @@ impl<W: Wire> Run<'_, W> {
         }
     }
 
-    async fn cut_off_mariadb(&mut self, mut everybody: bool) -> Result<StepEnd, StepEnd> {
+    async fn cut_off_mariadb(&mut self, mut kill_all: bool) -> Result<StepEnd, StepEnd> {
         let mut killed = 0;
         loop {
             let clients = self.clients().await?;
-            let chosen = |client: &Client| !client.killed && (everybody || is_writer(client));
+            let chosen = |client: &Client| !client.killed && (kill_all || is_writer(client));
             killed += self.kill(&ids(&clients, chosen)).await?.done;
             match self.change(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S)).await {
                 Ok(after) if is_fenced(&after) => return self.end_clients(after, killed).await,
@@ -140,7 +142,7 @@ impl<W: Wire> Run<'_, W> {
                 Err(Stopped::At(_, error))
                     if error.code == code::LOCK_WAIT_OVER && self.wire.left_ms() > 0 =>
                 {
-                    everybody = true;
+                    kill_all = true;
                 }
                 Err(stopped) => return Err(self.ended(stopped)),
             }
@@ -156,7 +158,7 @@ impl<W: Wire> Run<'_, W> {
             let alive = ids(&clients, |client| !client.killed && !spared(client));
             if alive.is_empty() {
                 if !not_ours.is_empty() {
-                    self.note(format!("may not be killed, and were idle: connections {not_ours:?}"));
+                    self.note(format!("these idle connections may not be killed and remain: {not_ours:?}"));
                 }
                 return Ok(killed);
             }
@@ -165,7 +167,9 @@ impl<W: Wire> Run<'_, W> {
             not_ours.extend(round.not_ours);
             not_ours.dedup();
             if self.wire.left_ms() <= LOOK_AFTER_MS {
-                return Err(self.unknown(format!("{} client sessions are not seen killed", alive.len())));
+                return Err(
+                    self.unknown(format!("{} client sessions could not be confirmed killed", alive.len()))
+                );
             }
             self.wire.sleep(LOOK_AFTER_MS).await;
         }
@@ -184,7 +188,7 @@ impl<W: Wire> Run<'_, W> {
         if let Some(acks) = acks {
             self.check_acks(acks)?;
             if !self.has_semi_sync().await? {
-                return Err(self.refuse("the semi-sync source plug-in is not loaded"));
+                return Err(self.refuse("the semi-sync source plugin is not loaded"));
             }
             statements.extend(self.enabling(acks));
         }
@@ -195,17 +199,20 @@ impl<W: Wire> Run<'_, W> {
         let after = self.change_all(&statements).await?;
         match after.writable() {
             true => Ok(done(after)),
-            false => Err(self.unknown("unfenced, but the server says that clients cannot write")),
+            false => {
+                Err(self
+                    .unknown("the fence was removed, but the server reports that clients still cannot write"))
+            }
         }
     }
 }
 
-/// It runs a statement or holds a transaction open.
+/// Returns whether the client runs a statement or has an open transaction.
 pub(super) fn is_writer(client: &Client) -> bool {
     !client.killed && (client.transaction.is_some() || !client.idle)
 }
 
-/// The connection ids of those clients that `chosen` picks.
+/// Returns the connection ids of the clients that satisfy `chosen`.
 pub(super) fn ids(clients: &[Client], chosen: impl Fn(&Client) -> bool) -> Vec<u64> {
     clients.iter().filter(|client| chosen(client)).map(|client| client.id).collect()
 }

@@ -1,4 +1,4 @@
-//! `src/executor/actions/point.rs`.
+//! Simulates the executor's action that points a replica to a source.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use quorate::{
 use super::super::statement::{ChangeSource, Statement, Thread};
 use super::{Run, Wire, channel, done};
 
-/// First pause between two looks at a receiver that is connecting, milliseconds; doubles up to the second.
+/// Initial and maximum polling interval for a connecting receiver. The interval doubles each time.
 const LOOK_AFTER_MS: u64 = 5;
 const LOOK_AFTER_MAX_MS: u64 = 100;
 
@@ -30,11 +30,11 @@ impl<W: Wire> Run<'_, W> {
         wait: bool,
     ) -> Result<StepEnd, StepEnd> {
         if semi_sync == Some(true) && !self.has_semi_sync().await? {
-            return Err(self.refuse("the semi-sync replica plug-in is not loaded"));
+            return Err(self.refuse("the semi-sync replica plugin is not loaded"));
         }
         let mut facts = self.alone().await?;
         if channel(&facts, name).is_some_and(|channel| is_pointed(&facts, channel, options, semi_sync)) {
-            self.note("it follows that source already");
+            self.note("it already replicates from that source");
             return Ok(done(facts));
         }
         facts = self.read_only_first(facts).await?;
@@ -101,8 +101,10 @@ impl<W: Wire> Run<'_, W> {
             return Ok(facts);
         }
         if start_would_lose(self.flavor(), &facts, found) {
-            return Err(self
-                .refuse("both threads are stopped while relay log is not applied: MariaDB would delete it"));
+            return Err(self.refuse(
+                "both replication threads are stopped with unapplied relay log, which MariaDB \
+                     would delete",
+            ));
         }
         let mut statements = Vec::new();
         let stopped = !found.applier_running && !is_applied(&facts, found);
@@ -130,9 +132,10 @@ impl<W: Wire> Run<'_, W> {
             return Ok(facts);
         }
         match self.drain(name, &GtidSet::empty(self.flavor())).await {
-            Ok(StepEnd::Done(report)) => {
-                report.facts.map(|facts| Arc::new(*facts)).ok_or_else(|| self.unknown("no facts"))
-            }
+            Ok(StepEnd::Done(report)) => report
+                .facts
+                .map(|facts| Arc::new(*facts))
+                .ok_or_else(|| self.unknown("the server did not report its state")),
             Ok(other) | Err(other) => {
                 if receives && mysql {
                     let _ = self.change_all(&[Statement::Start(name.to_owned(), Thread::Receiver)]).await;
@@ -149,17 +152,23 @@ impl<W: Wire> Run<'_, W> {
     ) -> Result<Arc<ServerFacts>, StepEnd> {
         let mut pause = LOOK_AFTER_MS;
         loop {
-            let Some(found) = channel(&facts, name) else { return Err(self.unknown("the channel is gone")) };
+            let Some(found) = channel(&facts, name) else {
+                return Err(self.unknown("the replication channel no longer exists"));
+            };
             let error = found.receiver_error.as_ref().map(|(code, text)| format!("{text} ({code})"));
             match found.receiver {
                 Receiver::Running => return Ok(facts),
                 Receiver::Stopped if error.is_some() => {
                     let why = error.unwrap_or_default();
-                    return Err(self.unknown(format!("pointed, but the receiver stopped: {why}")));
+                    return Err(
+                        self.unknown(format!("the source was changed, but the IO thread stopped: {why}"))
+                    );
                 }
                 _ if self.wire.left_ms() <= pause => {
-                    let why = error.unwrap_or_else(|| "it is connecting".to_owned());
-                    return Err(self.unknown(format!("pointed, but the receiver is not connected: {why}")));
+                    let why = error.unwrap_or_else(|| "it is still connecting".to_owned());
+                    return Err(self.unknown(format!(
+                        "the source was changed, but the IO thread is not connected: {why}"
+                    )));
                 }
                 _ => self.wire.sleep(pause).await,
             }
@@ -169,7 +178,7 @@ impl<W: Wire> Run<'_, W> {
     }
 }
 
-/// Whether nothing needs doing.
+/// Returns whether the channel is already configured and running as requested.
 fn is_pointed(
     facts: &ServerFacts,
     channel: &Channel,

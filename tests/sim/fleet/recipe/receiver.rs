@@ -1,4 +1,4 @@
-//! `src/executor/actions/receiver.rs`.
+//! Simulates the executor's actions that stop and start a receiver.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use quorate::{
 use super::super::statement::{Statement, Thread, code};
 use super::{Run, Stopped, Wire, channel, done};
 
-const UNAPPLIED: &str =
-    "both threads are stopped while relay log is not applied: MariaDB would delete it at the start";
+const UNAPPLIED: &str = "both replication threads are stopped with unapplied relay log, which MariaDB would delete when \
+     they start";
 
 fn is_no_channel(stopped: &Stopped) -> bool {
     let Stopped::At(_, error) = stopped else { return false };
@@ -31,7 +31,7 @@ impl<W: Wire> Run<'_, W> {
         if killed == 0 {
             return Ok(done(facts));
         }
-        self.note(format!("ended {killed} executor sessions of other nodes"));
+        self.note(format!("killed {killed} executor sessions of other nodes"));
         match channel(&facts, name).is_none_or(|found| found.receiver == Receiver::Stopped) {
             true => Ok(done(facts)),
             false => {
@@ -45,7 +45,7 @@ impl<W: Wire> Run<'_, W> {
         if self.flavor() == Flavor::MariaDb {
             let (facts, seen) = self.look_for_any().await?;
             let Some(found) = channel(&facts, name) else {
-                self.note("there is no such channel: nothing is received");
+                self.note("the replication channel does not exist, so nothing is received");
                 return Ok((facts, seen));
             };
             if found.receiver == Receiver::Stopped {
@@ -61,7 +61,7 @@ impl<W: Wire> Run<'_, W> {
             Ok(after) => Ok(after),
             Err(stopped) if is_no_channel(&stopped) => {
                 let seen = self.look_for_any().await?;
-                self.note("there is no such channel: nothing is received");
+                self.note("the replication channel does not exist, so nothing is received");
                 Ok(seen)
             }
             Err(stopped) => Err(self.ended(stopped)),
@@ -78,12 +78,14 @@ impl<W: Wire> Run<'_, W> {
 
     pub(super) async fn restart_receiver(&mut self, name: &str) -> Result<StepEnd, StepEnd> {
         let facts = self.facts().await?;
-        let Some(found) = channel(&facts, name) else { return Err(self.refuse("there is no such channel")) };
+        let Some(found) = channel(&facts, name) else {
+            return Err(self.refuse("the replication channel does not exist"));
+        };
         if found.receiver == Receiver::Stopped {
-            return Err(self.refuse("its receiver does not run"));
+            return Err(self.refuse("the IO thread is not running"));
         }
         if !found.applier_running {
-            return Err(self.refuse("its applier does not run"));
+            return Err(self.refuse("the SQL thread is not running"));
         }
         if self.flavor() == Flavor::MariaDb && !is_applied(&facts, found) {
             return Err(self.refuse("it has not applied all that it received"));

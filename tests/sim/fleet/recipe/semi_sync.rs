@@ -1,4 +1,4 @@
-//! `src/executor/actions/semi_sync.rs` and `verify.rs`.
+//! Simulates the executor's semi-sync actions and its test write.
 
 use super::super::log::ProofPart;
 use quorate::{
@@ -9,11 +9,11 @@ use quorate::{
 use super::super::statement::{Reply, Statement, code};
 use super::{Run, Stopped, Wire, done};
 
-/// The longest time-out both flavours take, milliseconds.
+/// The longest semi-sync timeout that both flavors accept.
 const TIMEOUT_MAX_MS: u64 = 4_294_967_295;
 
 impl<W: Wire> Run<'_, W> {
-    /// Whether the plug-ins are loaded; asked again where they were not.
+    /// Returns whether the plugins are loaded, asking the server again if they were not before.
     pub(super) async fn has_semi_sync(&mut self) -> Result<bool, StepEnd> {
         if !self.slot.profile.semi_sync
             && let Reply::Profile(profile) = self.ask(Statement::AskProfile).await?
@@ -23,7 +23,7 @@ impl<W: Wire> Run<'_, W> {
         Ok(self.slot.profile.semi_sync)
     }
 
-    /// Statements that switch the source side on as P6 wants it.
+    /// Returns the statements that enable the source side as P6 requires.
     pub(super) fn enabling(&self, acks: u32) -> Vec<Statement> {
         let mut statements =
             vec![Statement::SemiSyncTimeout(TIMEOUT_MAX_MS), Statement::SemiSyncWaitNoReplica(true)];
@@ -36,7 +36,7 @@ impl<W: Wire> Run<'_, W> {
 
     pub(super) fn check_acks(&self, acks: u32) -> Result<(), StepEnd> {
         match (self.flavor(), acks) {
-            (_, 0) => Err(self.refuse("semi-sync with no acknowledgement is none")),
+            (_, 0) => Err(self.refuse("semi-sync needs at least one acknowledgement")),
             (Flavor::MariaDb, 2..) => {
                 Err(self.refuse(format!("MariaDB waits for one acknowledgement and cannot wait for {acks}")))
             }
@@ -47,30 +47,32 @@ impl<W: Wire> Run<'_, W> {
     pub(super) async fn enable_semi_sync(&mut self, acks: u32) -> Result<StepEnd, StepEnd> {
         self.check_acks(acks)?;
         if !self.has_semi_sync().await? {
-            return Err(self.refuse("the semi-sync source plug-in is not loaded"));
+            return Err(self.refuse("the semi-sync source plugin is not loaded"));
         }
         let after = self.change_all(&self.enabling(acks)).await?;
         match after.semi_sync.source_status {
             Some(true) => Ok(done(after)),
-            _ => Err(self.unknown("switched on, but the server says that it is not in effect")),
+            _ => Err(self.unknown("semi-sync was enabled, but the server reports that it is not active")),
         }
     }
 
     pub(super) async fn disable_semi_sync(&mut self) -> Result<StepEnd, StepEnd> {
         if !self.has_semi_sync().await? {
-            self.note("no semi-sync source plug-in is loaded");
+            self.note("the semi-sync source plugin is not loaded");
             return Ok(done(self.facts().await?));
         }
         match self.change(&[Statement::GuardNoWaiting, Statement::SemiSyncSource(false)]).await {
             Ok(after) => Ok(done(after)),
-            Err(Stopped::At(0, error)) if error.code == code::GUARD => {
-                Err(self.refuse("commits wait for an acknowledgement and would be told that they have it"))
-            }
+            Err(Stopped::At(0, error)) if error.code == code::GUARD => Err(self.refuse(
+                "commits are waiting for an acknowledgement, and disabling semi-sync would \
+                     report them as successful",
+            )),
             Err(stopped) => Err(self.ended(stopped)),
         }
     }
 
-    /// Nothing holds clients up, and the row cannot be written.
+    /// Verifies writability from the server's settings, for when a lock blocks creating the test table but
+    /// not client writes.
     async fn by_its_switches(&mut self) -> Result<StepEnd, StepEnd> {
         let facts = self.facts().await?;
         match facts.writable() {
@@ -81,12 +83,12 @@ impl<W: Wire> Run<'_, W> {
 
     pub(super) async fn restore_semi_sync(&mut self, before: &SemiSync) -> Result<StepEnd, StepEnd> {
         if !self.has_semi_sync().await? {
-            self.note("no semi-sync source plug-in is loaded");
+            self.note("the semi-sync source plugin is not loaded");
             return Ok(done(self.facts().await?));
         }
         if self.facts().await?.writable() {
             return Err(
-                self.refuse("it takes writes, and commits of clients may wait for an acknowledgement")
+                self.refuse("it is writable, so clients' commits may be waiting for an acknowledgement")
             );
         }
         let mut statements = vec![Statement::SemiSyncSource(false)];
@@ -112,7 +114,7 @@ impl<W: Wire> Run<'_, W> {
                     }
                     Err(stopped) => Err(stopped),
                     Ok(_) => {
-                        self.note("made the schema `quorate`");
+                        self.note("created the schema `quorate`");
                         self.change(&[insert]).await
                     }
                 }

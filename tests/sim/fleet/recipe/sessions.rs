@@ -1,4 +1,4 @@
-//! `src/executor/actions/sessions.rs`.
+//! Simulates the executor's actions that list and kill sessions.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,25 +14,25 @@ use super::{
     holder, mark, take_mark,
 };
 
-/// Pause between two looks at sessions that are being killed, milliseconds.
+/// Polling interval for sessions that are being killed.
 pub(super) const LOOK_AFTER_MS: u64 = 5;
 /// InnoDB renews its list of transactions when nobody has read it for 100 ms.
 const LIST_RENEWED_AFTER_MS: u64 = 110;
-/// Node numbers whose sessions are looked for besides those that are known.
+/// Sessions of node ids up to this are searched for, in addition to those of known nodes.
 const NODES_TRIED: u64 = 32;
-/// Kills in one round trip.
+/// Maximum number of kills per round trip.
 const KILLS_MAX: usize = 200;
 
-/// What a round of kills came to.
+/// The result of a round of kills.
 #[derive(Debug, Default)]
 pub(super) struct Killed {
-    /// Connections that were there to be killed.
+    /// Number of connections killed.
     pub(super) done: u32,
-    /// Connections of accounts above ours.
+    /// Connections that Quorate's account may not kill.
     pub(super) not_ours: Vec<u64>,
 }
 
-/// What a client is at, and for how long at least and at most, as far as the server tells ages.
+/// Returns what a client is doing, with lower and upper bounds on its age, because the server rounds times.
 fn occupation(flavor: Flavor, client: &Client) -> Option<(&'static str, u64, u64)> {
     let for_ms = client.in_state_ms;
     match &client.transaction {
@@ -44,7 +44,7 @@ fn occupation(flavor: Flavor, client: &Client) -> Option<(&'static str, u64, u64
     }
 }
 
-/// Whether `later` is still at the same thing.
+/// Returns whether `later` is still in the same transaction or statement.
 fn goes_on_as(earlier: &Client, later: &Client) -> bool {
     earlier.id == later.id
         && match (&earlier.transaction, &later.transaction) {
@@ -124,7 +124,7 @@ impl<W: Wire> Run<'_, W> {
                 Some((kind, least, _)) if least >= older_than_ms => {
                     blockers.push(blocker(client, kind, least));
                 }
-                Some((_, _, most)) if most >= older_than_ms => doubtful.push(client),
+                Some((_, _, max_ms)) if max_ms >= older_than_ms => doubtful.push(client),
                 _ => {}
             }
         }
@@ -167,7 +167,8 @@ impl<W: Wire> Run<'_, W> {
         Statement::MarkHolders(others.map(|node| mark(&self.node.group, node)).collect())
     }
 
-    /// Does `statements`, and then sees which executor sessions of other nodes are there, unless they were seen gone.
+    /// Runs `statements` and then lists other nodes' executor sessions, unless they were verified gone in
+    /// this term.
     pub(super) async fn before_any(
         &mut self,
         statements: &[Statement],
@@ -178,7 +179,7 @@ impl<W: Wire> Run<'_, W> {
         }
     }
 
-    /// Does `statements`, and then sees which executor sessions of other nodes are there.
+    /// Runs `statements` and then lists other nodes' executor sessions.
     async fn before_others(
         &mut self,
         statements: &[Statement],
@@ -187,7 +188,7 @@ impl<W: Wire> Run<'_, W> {
         let (facts, mut replies) = self.change_and_read(&all).await?;
         match replies.pop() {
             Some(Reply::Holders(holders)) => Ok((facts, holders)),
-            _ => Err(Stopped::End(self.unknown("a question was not answered"))),
+            _ => Err(Stopped::End(self.unknown("the server did not list the lock holders"))),
         }
     }
 
@@ -196,12 +197,12 @@ impl<W: Wire> Run<'_, W> {
         seen.map_err(|stopped| self.ended(stopped))
     }
 
-    /// Ends the executor sessions of other nodes, where that was not done in this term.
+    /// Kills other nodes' executor sessions, unless that was already done in this term.
     pub(super) async fn alone(&mut self) -> Result<Arc<ServerFacts>, StepEnd> {
         let (facts, seen) = self.look_for_any().await?;
         let (facts, killed) = self.end_others(facts, seen).await?;
         if killed > 0 {
-            self.note(format!("ended {killed} executor sessions of other nodes"));
+            self.note(format!("killed {killed} executor sessions of other nodes"));
         }
         Ok(facts)
     }
@@ -211,7 +212,7 @@ impl<W: Wire> Run<'_, W> {
         seen.map_err(|stopped| self.ended(stopped))
     }
 
-    /// Kills those that were seen with `facts`, and sees them gone.
+    /// Kills the sessions in `seen` and waits until they are gone.
     pub(super) async fn end_others(
         &mut self,
         facts: Arc<ServerFacts>,
@@ -224,7 +225,8 @@ impl<W: Wire> Run<'_, W> {
             facts = after;
             left.retain(|id| now.contains(id));
             if !left.is_empty() && self.wire.left_ms() <= LOOK_AFTER_MS {
-                let why = format!("{} executor sessions of other nodes are not seen gone", left.len());
+                let why =
+                    format!("{} executor sessions of other nodes could not be confirmed gone", left.len());
                 return Err(self.unknown(why));
             }
             if !left.is_empty() {

@@ -1,4 +1,4 @@
-//! The simulated twin of `src/executor/actions/tend.rs`: the commands that the reconciler sends to a single server.
+//! Simulates the executor's server commands, which the reconciler sends to a single server.
 
 use quorate::{
     core::{
@@ -46,7 +46,7 @@ impl<W: Wire> Run<'_, W> {
         let mut facts = self.change_all(&[Statement::Start(name.to_owned(), Thread::Both)]).await?;
         loop {
             let Some(found) = channel(&facts, name) else {
-                return Err(self.refuse("there is no such channel"));
+                return Err(self.refuse("the replication channel does not exist"));
             };
             if found.receiver == Receiver::Running && found.applier_running {
                 return Ok(done(facts));
@@ -54,7 +54,7 @@ impl<W: Wire> Run<'_, W> {
             let has_error = found.receiver_error.is_some() || found.applier_error.is_some();
             let stopped = found.receiver == Receiver::Stopped || !found.applier_running;
             if stopped && has_error || self.wire.left_ms() <= POLL_INTERVAL_MS * 2 {
-                return Err(self.unknown("started, but it does not replicate"));
+                return Err(self.unknown("replication was started, but is not running"));
             }
             self.wire.sleep(POLL_INTERVAL_MS).await;
             facts = self.facts().await?;
@@ -63,7 +63,9 @@ impl<W: Wire> Run<'_, W> {
 
     async fn stop_replication(&mut self, name: &str) -> Result<StepEnd, StepEnd> {
         let facts = self.alone().await?;
-        let Some(found) = channel(&facts, name) else { return Err(self.refuse("there is no such channel")) };
+        let Some(found) = channel(&facts, name) else {
+            return Err(self.refuse("the replication channel does not exist"));
+        };
         if self.flavor() == Flavor::MariaDb && found.applier_running && !is_applied(&facts, found) {
             self.stop_receiver(name).await?;
             self.drain(name, &GtidSet::empty(self.flavor())).await?;
@@ -74,7 +76,7 @@ impl<W: Wire> Run<'_, W> {
     async fn unpair(&mut self, name: &str) -> Result<StepEnd, StepEnd> {
         let facts = self.alone().await?;
         if channel(&facts, name).is_none() {
-            self.note("there is no such channel");
+            self.note("the replication channel does not exist");
             return Ok(done(facts));
         }
         let statements =
@@ -86,9 +88,9 @@ impl<W: Wire> Run<'_, W> {
     async fn acknowledge(&mut self, name: &str, on: bool) -> Result<StepEnd, StepEnd> {
         if !self.has_semi_sync().await? {
             if on {
-                return Err(self.refuse("the semi-sync replica plug-in is not loaded"));
+                return Err(self.refuse("the semi-sync replica plugin is not loaded"));
             }
-            self.note("no semi-sync replica plug-in is loaded");
+            self.note("the semi-sync replica plugin is not loaded");
             return Ok(done(self.facts().await?));
         }
         let facts = self.alone().await?;
@@ -102,7 +104,9 @@ impl<W: Wire> Run<'_, W> {
         let mut facts = self.facts().await?;
         while channel(&facts, name).is_none_or(|found| found.receiver != Receiver::Running) {
             if self.wire.left_ms() <= POLL_INTERVAL_MS * 2 {
-                return Err(self.unknown("switched, but its receiver is not connected yet"));
+                return Err(
+                    self.unknown("the setting was changed, but the IO thread has not reconnected yet")
+                );
             }
             self.wire.sleep(POLL_INTERVAL_MS).await;
             facts = self.facts().await?;
@@ -146,7 +150,7 @@ impl<W: Wire> Run<'_, W> {
     /// Switches the source side of semi-sync off, which reports success to every commit that waits.
     async fn stop_waiting_for_acks(&mut self) -> Result<StepEnd, StepEnd> {
         if !self.has_semi_sync().await? {
-            self.note("no semi-sync source plug-in is loaded");
+            self.note("the semi-sync source plugin is not loaded");
             return Ok(done(self.facts().await?));
         }
         Ok(done(self.change_all(&[Statement::SemiSyncSource(false)]).await?))
