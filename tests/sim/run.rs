@@ -258,10 +258,9 @@ impl World {
     fn choose_the_loss(&mut self) {
         let refuses_unfence = |recovery: &Recovery| {
             recovery.running()
-                && recovery
-                    .steps
-                    .iter()
-                    .any(|s| s.step == "unfence" && s.outcome.contains("has lost the required transactions"))
+                && recovery.steps.iter().any(|s| {
+                    s.step == "unfence" && s.outcome.contains("has lost transactions that it committed")
+                })
         };
         let Some(recovery) = self.group.state.recoveries.values().find(|recovery| refuses_unfence(recovery))
         else {

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate::raft::{ChangeError, Membership, NodeInfo, Raft};
+use quorate::raft::{ChangeError, InitError, Membership, NodeInfo, Raft};
 
 use crate::{
     host::Tasks,
@@ -42,7 +42,7 @@ impl World {
                 match first.init(members).await {
                     Ok(()) => return,
                     // A fault made a node unreachable and nothing was changed, so the operator retries.
-                    Err(error) if error.to_string().contains("does not answer") => {}
+                    Err(InitError::Unreachable { .. }) => {}
                     Err(error) => panic!("cannot initialize the group: {error}"),
                 }
             }
