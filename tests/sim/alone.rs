@@ -24,7 +24,7 @@ const OF_DEBUG_BUILDS: [&str; 2] = ["raft_state/io_state/io_progress.rs", "expec
 pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
     let failed = |what: String| Report {
         seed,
-        violations: vec![Violation { at: 0, check: "the rig works".into(), what }],
+        violations: vec![Violation { at: 0, check: "the harness works".into(), what }],
         ..Report::default()
     };
     let program = std::env::current_exe().expect("this program has a path");
@@ -64,7 +64,11 @@ pub fn tell(sort: Sort, seed: u64, keep: bool) -> ExitCode {
     report.violations.extend(more);
     if LEFT_ITS_THREAD.load(Relaxed) {
         let what = "a second thread was started, so this run may not be reproducible".into();
-        report.violations.push(Violation { at: report.simulated_ms, check: "the rig works".into(), what });
+        report.violations.push(Violation {
+            at: report.simulated_ms,
+            check: "the harness works".into(),
+            what,
+        });
     }
     let bytes = rmp_serde::to_vec_named(&report).expect("a report can be written");
     match std::io::stdout().write_all(&bytes) {

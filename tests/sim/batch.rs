@@ -97,7 +97,7 @@ fn run(batch: Batch) -> bool {
                 while let Some((seed, description)) = stories.get(next_story.fetch_add(1, Relaxed)) {
                     let report = play(sort, *seed, false);
                     if !report.violations.is_empty() {
-                        println!("again: {description}");
+                        println!("regression: {description}");
                     }
                     take(sort, &mut sum.lock().expect(POISON), report, true);
                 }

@@ -43,15 +43,15 @@ pub const STATES: &[&str] = &[
     "membership changed",
     "membership changed mid-recovery",
     "a predecessor's session still alive",
-    "step ended unknown",
+    "step with unknown outcome",
     "old primary fenced",
     "old primary rejoined",
     "old primary quarantined",
-    "witness called",
-    "proposal of unknown fate",
+    "canary replica restarted",
+    "proposal with unknown outcome",
     "operator's request sent twice",
-    "recovery while an observer was blind",
-    "old primary lost its own tail",
+    "recovery while a node had no probe results",
+    "old primary lost its own transactions",
 ];
 
 /// States that only tier A reaches. Only there can a leader's other proposals overtake a recovery start (as
@@ -63,16 +63,16 @@ pub const MODEL_STATES: &[&str] =
 pub const RAFT_STATES: &[&str] = &[
     "unsynced entries lost",
     "unsynced vote lost",
-    "mark torn",
+    "high-water mark write torn",
     "node stopped by a failing disk",
     "node stopped by a full disk",
-    "node refused to open: no room",
+    "node refused to start: disk full",
     "learner added",
     "voter added",
     "node removed",
     "node replaced",
-    "leader's office handed over",
-    "hand-over that did not come about",
+    "leadership transferred",
+    "leadership transfer failed",
     "read barrier not passed in time",
 ];
 
@@ -152,7 +152,7 @@ impl World {
                 "operator's request sent twice"
             }
             Event::StepEnded { end: quorate::core::step::StepEnd::Unknown { .. }, .. } => {
-                "step ended unknown"
+                "step with unknown outcome"
             }
             _ => return,
         };
@@ -195,7 +195,7 @@ impl World {
                 }
                 let blind = |t: &quorate::core::agreement::DatedVerdict| t.verdict.label() == "blind";
                 if start.evidence.iter().any(blind) {
-                    reached.push("recovery while an observer was blind");
+                    reached.push("recovery while a node had no probe results");
                 }
                 reached
             }
@@ -237,12 +237,12 @@ impl World {
                 OrderStage::Fenced => vec!["old primary fenced"],
                 OrderStage::Rejoined => vec!["old primary rejoined"],
                 OrderStage::Quarantined { errant, .. } if errant.is_empty() => {
-                    vec!["old primary quarantined", "old primary lost its own tail"]
+                    vec!["old primary quarantined", "old primary lost its own transactions"]
                 }
                 OrderStage::Quarantined { .. } => vec!["old primary quarantined"],
                 _ => vec![],
             },
-            Change::CallWitness(_) => vec!["witness called"],
+            Change::CallWitness(_) => vec!["canary replica restarted"],
             _ => vec![],
         };
         for state in reached {

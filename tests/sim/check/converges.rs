@@ -29,7 +29,7 @@ pub struct Converges;
 
 impl Check for Converges {
     fn id(&self) -> &'static str {
-        "L1/L2 it converges"
+        "L1/L2 the cluster converges"
     }
 
     fn see(&mut self, _: u64, _: &Event, _: &World) -> Result<(), String> {

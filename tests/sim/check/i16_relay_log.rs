@@ -24,7 +24,7 @@ pub struct RelayLog {
 
 impl Check for RelayLog {
     fn id(&self) -> &'static str {
-        "I16 what was received is not thrown away"
+        "I16 no relay log is discarded"
     }
 
     fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {

@@ -26,7 +26,7 @@ pub struct Rejoined {
 
 impl Check for Rejoined {
     fn id(&self) -> &'static str {
-        "I19 nothing is rejoined away"
+        "I19 a rejoin loses no transactions"
     }
 
     fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {

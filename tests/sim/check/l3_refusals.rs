@@ -30,7 +30,7 @@ pub struct Refusals {
 
 impl Check for Refusals {
     fn id(&self) -> &'static str {
-        "L3 refusals are told in time"
+        "L3 refusals are reported in time"
     }
 
     fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {

@@ -12,7 +12,7 @@ pub struct OneLeader {
 
 impl Check for OneLeader {
     fn id(&self) -> &'static str {
-        "one leader a term"
+        "one leader per term"
     }
 
     fn see(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {

@@ -20,7 +20,7 @@ pub struct Majority;
 
 impl Check for Majority {
     fn id(&self) -> &'static str {
-        "P2 a majority that each saw it themselves"
+        "P2 a majority observed the failure"
     }
 
     fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {

@@ -29,7 +29,7 @@ pub struct OneSlot {
 
 impl Check for OneSlot {
     fn id(&self) -> &'static str {
-        "P3 one slot, and a block after it"
+        "P3 one recovery at a time, then a cooldown"
     }
 
     fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {

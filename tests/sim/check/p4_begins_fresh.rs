@@ -28,7 +28,7 @@ pub struct BeginsFresh {
 
 impl Check for BeginsFresh {
     fn id(&self) -> &'static str {
-        "P4 a late start asks again"
+        "P4 a late start rechecks the verdicts"
     }
 
     fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {

@@ -24,7 +24,7 @@ pub struct Undone {
 
 impl Check for Undone {
     fn id(&self) -> &'static str {
-        "P7 what was stopped is started again"
+        "P7 a rollback restarts stopped receivers"
     }
 
     fn see(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {

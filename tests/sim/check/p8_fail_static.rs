@@ -11,7 +11,7 @@ pub struct FailStatic;
 
 impl Check for FailStatic {
     fn id(&self) -> &'static str {
-        "P8 a primary nobody replaces is left alone"
+        "P8 only a running recovery fences the primary"
     }
 
     fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {

@@ -15,7 +15,7 @@ pub struct Proposals {
 
 impl Check for Proposals {
     fn id(&self) -> &'static str {
-        "P9 what was acknowledged is in the log"
+        "P9 acknowledged proposals are in the log"
     }
 
     fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {

@@ -186,7 +186,7 @@ impl World {
         live.leader = leader;
         live.barriers.clear();
         if led && live.proposals() > 0 {
-            self.counts.reach("proposal of unknown fate");
+            self.counts.reach("proposal with unknown outcome");
         }
         self.tell_leadership(node);
         if led || leader.is_some() {

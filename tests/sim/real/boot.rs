@@ -146,11 +146,11 @@ impl World {
         self.tell_of(format!("node {node} cannot open its store: {error}"));
         let troubled = self.nodes[&node].home.platter.troubled().is_some();
         match error {
-            OpenError::DiskFull { .. } => self.counts.reach("node refused to open: no room"),
+            OpenError::DiskFull { .. } => self.counts.reach("node refused to start: disk full"),
             // The first sync failed.
             OpenError::Unwritable { .. } | OpenError::Start { .. } if troubled => {}
             other => {
-                self.broken("P9 it opens after any crash", format!("node {node}: {other}"));
+                self.broken("P9 the store opens after any crash", format!("node {node}: {other}"));
                 self.kill_node(node);
                 return;
             }
@@ -170,7 +170,7 @@ impl World {
             // After a failed sync the store rejects the next write with that error, even if the disk has
             // recovered by then.
             None if why.contains("the simulated disk") => self.counts.reach("node stopped by a failing disk"),
-            None => self.broken("Raft stops for its disk only", format!("node {node}: {why}")),
+            None => self.broken("Raft stops only on disk errors", format!("node {node}: {why}")),
             Some(super::platter::Trouble::Full) => self.counts.reach("node stopped by a full disk"),
             Some(_) => self.counts.reach("node stopped by a failing disk"),
         }

@@ -150,8 +150,8 @@ impl World {
             let end = tasks.serve(raft.transfer_leader(to)).await.unwrap_or_else(lost);
             sim.try_with(|world| {
                 match &end {
-                    Ok(()) => world.counts.reach("leader's office handed over"),
-                    Err(_) => world.counts.reach("hand-over that did not come about"),
+                    Ok(()) => world.counts.reach("leadership transferred"),
+                    Err(_) => world.counts.reach("leadership transfer failed"),
                 }
                 world.tell_of(format!("leadership transfer to node {to}: {end:?}"));
             });

@@ -173,7 +173,7 @@ impl World {
                 "node {node} acknowledges log index {} of term {} before it is durable",
                 last.1, last.0
             );
-            self.broken("P9 what is promised is durable", what);
+            self.broken("P9 votes and acknowledgements are durable", what);
         }
         self.append_acknowledged(node);
     }
@@ -188,7 +188,7 @@ impl World {
             let what = format!(
                 "node {node} had acknowledged log index {index} of term {term}, and lost it in a crash"
             );
-            self.broken("P9 what was acknowledged survives a crash", what);
+            self.broken("P9 acknowledged entries survive a crash", what);
         }
         if lost.vote {
             self.counts.reach("unsynced vote lost");
@@ -197,7 +197,7 @@ impl World {
             self.counts.reach("unsynced entries lost");
         }
         if lost.torn {
-            self.counts.reach("mark torn");
+            self.counts.reach("high-water mark write torn");
         }
         if lost != Lost::default() {
             self.note(Event::LostWrites { node, lost });
@@ -228,7 +228,7 @@ impl World {
         };
         if !vote.is_some_and(keeps) {
             let what = format!("node {node} votes for {for_node} in term {term} before that is durable");
-            self.broken("P9 what is promised is durable", what);
+            self.broken("P9 votes and acknowledgements are durable", what);
         }
         let incarnation = self.nodes.get(&node).map(|entry| entry.incarnation.to_string());
         let bound = self.group.members_ever.get(&node);

@@ -60,7 +60,7 @@ impl Log for SimRaft {
                     world.note(Event::Proposed { node, index, term, command: proposed });
                 }),
                 Err(ProposeError::Unknown { .. }) => {
-                    self.sim.with(|world| world.counts.reach("proposal of unknown fate"));
+                    self.sim.with(|world| world.counts.reach("proposal with unknown outcome"));
                 }
                 Err(_) => {}
             }

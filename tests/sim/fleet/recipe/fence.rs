@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate::{
     core::{
+        analysis::commit_stall::FENCE_WAS_BLOCKED,
         plan::marks,
         step::{StepEnd, StepReport},
     },
@@ -91,7 +92,7 @@ impl<W: Wire> Run<'_, W> {
                 true
             }
             Err(Stopped::At(_, error)) if error.code == code::LOCK_WAIT_OVER => {
-                self.note(format!("read-only was blocked: {error}"));
+                self.note(format!("{FENCE_WAS_BLOCKED}: {error}"));
                 false
             }
             Err(stopped) => return Err(self.ended(stopped)),
