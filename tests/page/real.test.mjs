@@ -9,18 +9,18 @@ const flavor = process.env.FLAVOR ?? 'mariadb'
 
 /** Starts three nodes, a primary and three replicas, and returns their addresses and process ids. */
 async function startEnvironment() {
-  const up = spawn(harness, ['up', '--flavor', flavor], { stdio: ['ignore', 'pipe', 'inherit'] })
+  const child = spawn(harness, ['up', '--flavor', flavor], { stdio: ['ignore', 'pipe', 'inherit'] })
   // Without this, the servers would keep running if the test process exits early, for example after a
   // timeout.
-  process.on('exit', () => up.kill('SIGINT'))
+  process.on('exit', () => child.kill('SIGINT'))
   let output = ''
-  for await (const text of up.stdout) {
+  for await (const text of child.stdout) {
     output += text
     if (output.includes('Ctrl-C')) break
   }
   const all = (/** @type {RegExp} */ pattern) => [...output.matchAll(pattern)].map(found => found.slice(1))
   return {
-    up,
+    child,
     nodes: all(/(http:\S+) +# .* node \d/g).flat(),
     servers: all(/kill -9 (\d+) +# server \d+ \(\w+ ([\d.:]+)\)/g).map(([pid, address]) => ({ pid: Number(pid), address })),
     processes: all(/kill -9 (\d+) +# node/g).map(([pid]) => Number(pid)),

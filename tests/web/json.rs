@@ -38,7 +38,10 @@ async fn a_change_is_a_post_and_takes_effect_once() {
     let forget = r#"{"server": "db3:3306", "request_id": "r1", "by": "anna"}"#;
     for _ in 0..2 {
         let answer = post(http, "/api/v1/Topology/ForgetServer", forget).await;
-        assert_eq!((answer.code, &answer.json()["effects"]), (200, &json!(["forgot db3:3306"])));
+        assert_eq!(
+            (answer.code, &answer.json()["effects"]),
+            (200, &json!(["removed db3:3306 from the cluster"]))
+        );
     }
     let submitted = fake.submitted.lock().unwrap().clone();
     assert_eq!(submitted.len(), 1);

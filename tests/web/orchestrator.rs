@@ -223,7 +223,7 @@ async fn browsers_and_anonymous_callers_cannot_make_changes() {
         (http, "referer: https://mail.example/", 403, "a browser may not make changes"),
         // A proxied request is not authenticated by the local account that sent it.
         (http, "x-forwarded-for: 10.1.1.1", 401, "client certificate"),
-        (open, "x-forwarded-for: 10.1.1.1", 401, "client certificate"),
+        (open, "x-forwarded-for: 10.1.1.1", 401, "anonymous callers cannot"),
     ] {
         let answer = ask(port, "GET", "/api/disable-global-recoveries", &[header], "").await;
         assert!(
