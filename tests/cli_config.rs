@@ -311,7 +311,7 @@ mod certificates {
         );
         assert_rejected(
             &|f, _| fs::write(f.join("client.pem"), "hello").unwrap(),
-            "`tls.client_cert` names client.pem, which holds no PEM certificate",
+            "`tls.client_cert` names client.pem, which contains no PEM certificate",
         );
         assert_rejected(
             &|f, _| fs::remove_file(f.join("node.key")).unwrap(),

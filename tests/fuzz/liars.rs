@@ -149,7 +149,7 @@ async fn invalid_peer_requests_are_rejected_with_a_specific_error() {
     }
     // Node 1's own verdict (that it has no probe results) may reach the log at any time, so ignore it.
     let logged = group.one.read(|state| {
-        let own = |text: &str| text.starts_with("node 1 says");
+        let own = |text: &str| text.starts_with("node 1 cannot assess the primary");
         let new_entries = state.audit.iter().filter(|entry| entry.index > index && !own(&entry.text));
         (
             state.verdicts.values().flat_map(|by_node| by_node.keys()).filter(|node| **node != 1).count(),

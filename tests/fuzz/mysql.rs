@@ -197,7 +197,7 @@ impl Connection {
     }
 
     async fn misbehave(&mut self, fault: What, mut payload: Vec<u8>) -> Done {
-        let close = || std::io::Error::other("over");
+        let close = || std::io::Error::other("closed by the script");
         match fault {
             What::Spoilt(spoils) => {
                 spoils.iter().for_each(|spoil| spoil.apply(&mut payload));
