@@ -28,7 +28,7 @@ from grpc_tools import protoc
 
 PROTOS = pathlib.Path(__file__).resolve().parents[2] / "proto"
 NAMES = ["common", "topology", "recovery", "operations", "policy", "nodes", "events"]
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 def stubs(folder):
@@ -45,13 +45,13 @@ def stubs(folder):
     return modules
 
 
-class Wrong(Exception):
+class CheckFailed(Exception):
     """The API did not behave as the .proto files document."""
 
 
-def check(holds, what):
-    if not holds:
-        raise Wrong(what)
+def check(condition, message):
+    if not condition:
+        raise CheckFailed(message)
 
 
 def reason_of(error):
@@ -84,7 +84,7 @@ class Watcher:
 
     def until(self, wanted, what):
         """Reads until an event satisfies `wanted`."""
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         seen = 0
         while True:
             for event in self.events[seen:]:
@@ -94,9 +94,9 @@ class Watcher:
             try:
                 batch = self.queue.get(timeout=max(0.0, deadline - time.monotonic()))
             except queue.Empty:
-                raise Wrong(f"no event in {PATIENCE_S} s: {what}") from None
+                raise CheckFailed(f"no event in {TIMEOUT_S} s: {what}") from None
             if isinstance(batch, grpc.RpcError):
-                raise Wrong(f"the watch ended while waiting for {what}: {batch.details()}")
+                raise CheckFailed(f"the watch ended while waiting for {what}: {batch.details()}")
             check(batch.next_index >= self.next_index, "the cursor moved backwards")
             self.next_index = batch.next_index
             self.events.extend(batch.events)
@@ -115,37 +115,37 @@ def discover(v1, channel, seed):
     """Discovers the topology, and checks that repeating the request id returns the same cluster."""
     topology = v1["topology_grpc"].TopologyStub(channel)
     request = v1["topology"].DiscoverRequest(address=seed, request_id=str(uuid.uuid4()), by="python")
-    first = topology.Discover(request, timeout=PATIENCE_S)
-    again = topology.Discover(request, timeout=PATIENCE_S)
+    first = topology.Discover(request, timeout=TIMEOUT_S)
+    again = topology.Discover(request, timeout=TIMEOUT_S)
     check(first.cluster == again.cluster, "a repeated request id found another cluster")
     check(len(first.members) >= 2, f"a failover needs a replica; found {len(first.members)} members")
     return first.cluster
 
 
-def look(v1, channel, cluster):
+def wait_until_healthy(v1, channel, cluster):
     """Waits until the cluster has a primary and every member is healthy, and returns it."""
     topology = v1["topology_grpc"].TopologyStub(channel)
     request = v1["topology"].GetClusterRequest(cluster=cluster)
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while True:
-        found = topology.GetCluster(request, timeout=PATIENCE_S)
+        found = topology.GetCluster(request, timeout=TIMEOUT_S)
         if found.primary and all(m.status == "ok" for m in found.members):
             return found
         check(time.monotonic() < deadline, f"not all members are healthy: {[(m.address, m.status) for m in found.members]}")
         time.sleep(0.2)
 
 
-def wrong_name(v1, channel):
+def check_unknown_cluster(v1, channel):
     """Checks that an unknown cluster gives the canonical gRPC code and a reason."""
     topology = v1["topology_grpc"].TopologyStub(channel)
     try:
-        topology.GetCluster(v1["topology"].GetClusterRequest(cluster="no-such-cluster"), timeout=PATIENCE_S)
+        topology.GetCluster(v1["topology"].GetClusterRequest(cluster="no-such-cluster"), timeout=TIMEOUT_S)
     except grpc.RpcError as error:
         reason, metadata = reason_of(error)
         check(error.code() == grpc.StatusCode.NOT_FOUND, f"code {error.code()}")
         check(reason == "NOT_FOUND" and metadata["name"] == "no-such-cluster", f"{reason} {metadata}")
         return
-    raise Wrong("a cluster that does not exist was found")
+    raise CheckFailed("a cluster that does not exist was found")
 
 
 def fail_over(v1, channel, cluster):
@@ -154,17 +154,17 @@ def fail_over(v1, channel, cluster):
     pb = v1["recovery"]
     waive = [pb.WAIVER_VERDICT, pb.WAIVER_BLOCK, pb.WAIVER_LOSS]
     dry = pb.FailoverRequest(cluster=cluster, waive=waive, validate_only=True, by="python")
-    plan = recovery.Failover(dry, timeout=PATIENCE_S).plan
+    plan = recovery.Failover(dry, timeout=TIMEOUT_S).plan
     check(plan.new_primary, f"no replica can be promoted: {[(c.address, c.why) for c in plan.considered]}")
     request = pb.FailoverRequest(cluster=cluster, waive=waive, request_id=str(uuid.uuid4()), by="python")
-    started = recovery.Failover(request, timeout=PATIENCE_S).recovery
-    again = recovery.Failover(request, timeout=PATIENCE_S).recovery
+    started = recovery.Failover(request, timeout=TIMEOUT_S).recovery
+    again = recovery.Failover(request, timeout=TIMEOUT_S).recovery
     check(started.id == again.id, f"one request id, two failovers: {started.id} and {again.id}")
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     record = started
     while record.state == pb.RECOVERY_STATE_RUNNING:
         check(time.monotonic() < deadline, f"recovery {started.id} did not finish in time")
-        record = recovery.WaitRecovery(pb.WaitRecoveryRequest(recovery=started.id, timeout_ms=5000), timeout=PATIENCE_S)
+        record = recovery.WaitRecovery(pb.WaitRecoveryRequest(recovery=started.id, timeout_ms=5000), timeout=TIMEOUT_S)
     check(record.state == pb.RECOVERY_STATE_SUCCEEDED, f"recovery {record.id} did not succeed: {record.reason}")
     check(record.new_primary not in ("", record.old_primary), "the primary did not change")
     check(record.requested_by.startswith("python") and record.kind == pb.KIND_FORCED, "wrong requester or kind")
@@ -177,11 +177,11 @@ def acknowledge(v1, channel, record):
     request = pb.AcknowledgeRequest(
         recovery=record.id, comment="acknowledged by the test client", request_id=str(uuid.uuid4()), by="python"
     )
-    done = recovery.Acknowledge(request, timeout=PATIENCE_S)
+    done = recovery.Acknowledge(request, timeout=TIMEOUT_S)
     check(list(done.acknowledged) == [record.id], f"acknowledged {list(done.acknowledged)}")
-    again = recovery.Acknowledge(request, timeout=PATIENCE_S)
+    again = recovery.Acknowledge(request, timeout=TIMEOUT_S)
     check(list(again.acknowledged) == [record.id], "a repeated request got a different response")
-    after = recovery.GetRecovery(pb.GetRecoveryRequest(recovery=record.id), timeout=PATIENCE_S)
+    after = recovery.GetRecovery(pb.GetRecoveryRequest(recovery=record.id), timeout=TIMEOUT_S)
     check(after.acknowledged.by == "python", "the record does not name the user that acknowledged it")
 
 
@@ -200,13 +200,13 @@ def resume(v1, channel, watcher, record):
 def run(args, v1):
     channel = open_channel(args)
     try:
-        grpc.channel_ready_future(channel).result(timeout=PATIENCE_S)
+        grpc.channel_ready_future(channel).result(timeout=TIMEOUT_S)
     except grpc.FutureTimeoutError:
         return 2, {"error": f"{args.endpoint} cannot be reached"}
     cluster = discover(v1, channel, args.seed)
     watcher = Watcher(v1, channel)
-    wrong_name(v1, channel)
-    before = look(v1, channel, cluster)
+    check_unknown_cluster(v1, channel)
+    before = wait_until_healthy(v1, channel, cluster)
     record = fail_over(v1, channel, cluster)
     for kind in ("recovery_started", "decided", "published", "recovery_ended"):
         watcher.until(lambda e: e.kind == kind and e.recovery == record.id, kind)
@@ -214,7 +214,7 @@ def run(args, v1):
     watcher.until(lambda e: e.kind == "acknowledged" and e.recovery == record.id, "acknowledged")
     resume(v1, channel, watcher, record)
     topology = v1["topology_grpc"].TopologyStub(channel)
-    after = topology.GetCluster(v1["topology"].GetClusterRequest(cluster=cluster), timeout=PATIENCE_S)
+    after = topology.GetCluster(v1["topology"].GetClusterRequest(cluster=cluster), timeout=TIMEOUT_S)
     check(after.primary == record.new_primary, f"the cluster's recorded primary is {after.primary}")
     check(after.primary_epoch == before.primary_epoch + 1, "the primary epoch did not go up by one")
     return 0, {
@@ -237,12 +237,12 @@ def main():
     with tempfile.TemporaryDirectory() as folder:
         v1 = stubs(folder)
         try:
-            code, answer = run(args, v1)
-        except Wrong as wrong:
-            code, answer = 1, {"error": str(wrong)}
+            code, result = run(args, v1)
+        except CheckFailed as failure:
+            code, result = 1, {"error": str(failure)}
         except grpc.RpcError as error:
-            code, answer = 1, {"error": error.details(), "code": error.code().name, "reason": reason_of(error)[0]}
-    print(json.dumps(answer))
+            code, result = 1, {"error": error.details(), "code": error.code().name, "reason": reason_of(error)[0]}
+    print(json.dumps(result))
     return code
 
 
