@@ -1,35 +1,34 @@
-//! The command line.
+//! The model checker's command line.
 
-/// How it is called.
-pub const USAGE: &str = "usage: model [--depth N] [--faults N] [--only WORDS]\n\
-without arguments: every scenario to the bounds that stand with it";
+pub const USAGE: &str = "usage: model [--depth N] [--faults N] [--only TEXT]\nWithout arguments, explores every scenario \
+     with its default limits.";
 
-/// What is wished for.
+/// Command-line options, which override the scenarios' defaults.
 #[derive(Debug, Default)]
 pub struct Wish {
-    /// Events on one path.
+    /// The maximum number of events on one path.
     pub depth: Option<usize>,
-    /// Faults on one path.
+    /// The maximum number of faults on one path.
     pub faults: Option<u32>,
-    /// Scenarios with these words in their name.
+    /// Selects the scenarios whose name contains this text.
     pub only: Option<String>,
 }
 
-/// Reads it; `None`: the test harness' own question for a list.
+/// Parses the arguments. Returns `None` for `--list`, with which test runners ask for the list of tests.
 pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Option<Wish>, String> {
-    let mut wish = Wish::default();
+    let mut options = Wish::default();
     while let Some(arg) = args.next() {
         let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
         match arg.as_str() {
-            "--depth" => wish.depth = Some(value()?.parse().map_err(|_| "--depth needs a number")?),
-            "--faults" => wish.faults = Some(value()?.parse().map_err(|_| "--faults needs a number")?),
-            "--only" => wish.only = Some(value()?),
+            "--depth" => options.depth = Some(value()?.parse().map_err(|_| "--depth needs a number")?),
+            "--faults" => options.faults = Some(value()?.parse().map_err(|_| "--faults needs a number")?),
+            "--only" => options.only = Some(value()?),
             "--list" => return Ok(None),
-            // What `cargo test` hands to every target.
+            // Ignore the flags that `cargo test` passes to every test target.
             "--quiet" | "-q" | "--nocapture" | "--include-ignored" => {}
             other if other.starts_with("--test-threads") || other.starts_with("--format") => {}
-            other => return Err(format!("what is {other}?")),
+            other => return Err(format!("unknown argument `{other}`")),
         }
     }
-    Ok(Some(wish))
+    Ok(Some(options))
 }

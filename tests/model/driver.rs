@@ -1,5 +1,6 @@
-//! What `server::driver` does with the machine: a permit before each batch of steps, proposals one at a time, and nothing
-//! heard while one of them is awaited. The machine itself is the product's.
+//! A model of `daemon::driver`, running the real promotion state machine. The driver acquires a permit before
+//! each batch of steps, makes one proposal at a time, and queues all input while it waits for a proposal to
+//! commit.
 
 use std::rc::Rc;
 
@@ -17,16 +18,17 @@ use crate::{
 };
 
 impl World {
-    /// Whether a read barrier of this node's term succeeds.
+    /// Returns whether a read barrier would confirm that this node is the leader.
     pub fn confirms(&self, node: usize) -> bool {
         self.leader == Some(node) && self.nodes[node].believes == Some(self.term)
     }
 
-    /// Drives a committed recovery on this node; a driver of an ended one, or an earlier one of the same, goes first.
+    /// Starts a driver for a committed recovery on this node, after stopping any driver that the node still
+    /// has.
     pub fn drive(&mut self, node: usize, recovery: &Recovery, resumed: bool, cancel: bool) {
         self.stop_driving(node);
         let known = self.servers[samples::number(&recovery.old_primary.server)].executed;
-        // It is for the reader; the machine looks at none of it.
+        // The state machine does not read the evidence, so drop it to reduce the number of distinct states.
         let recovery = Recovery { evidence: Vec::new(), ..recovery.clone() };
         let id = recovery.id;
         let machine = Machine::new(recovery, self.state.value.policy.clone(), self.now_ms);
@@ -45,7 +47,8 @@ impl World {
         }
     }
 
-    /// The task is dropped: what it had not sent is never sent, what it had sent may still land.
+    /// Drops the node's driver task. Steps that it had not sent are discarded; those already sent may still
+    /// take effect.
     pub fn stop_driving(&mut self, node: usize) {
         if self.nodes[node].driver.take().is_none() {
             return;
@@ -57,17 +60,18 @@ impl World {
                 return true;
             }
             flight.heard = true;
-            // Another node goes on with what it was asked for.
+            // A fence that was delegated to another node continues there.
             flight.place == Place::Sent || flight.node != node && flight.place != Place::Landed
         });
         self.drop_harmless();
     }
 
-    /// An event for the machine: at once, or behind the proposal that is awaited. `mark`: of the action that ended.
-    pub fn tell(&mut self, node: usize, input: Input, mark: u64) {
+    /// Passes an input to the state machine, or queues it if a proposal is pending. `action_hash` identifies
+    /// the action that finished.
+    pub fn tell(&mut self, node: usize, input: Input, action_hash: u64) {
         let Some(driver) = &mut self.nodes[node].driver else { return };
         match driver.waiting {
-            true => driver.inbox.push(Told { input, mark }),
+            true => driver.inbox.push(Told { input, mark: action_hash }),
             false => self.advance(node, input),
         }
     }
@@ -88,23 +92,24 @@ impl World {
         self.carry_out(node, &moved.wanted);
     }
 
-    fn carry_out(&mut self, node: usize, wanted: &[Wanted]) {
-        let acts = wanted.iter().any(|w| matches!(w, Wanted::Run { .. } | Wanted::FenceEverywhere { .. }));
+    fn carry_out(&mut self, node: usize, effect_list: &[Wanted]) {
+        let acts =
+            effect_list.iter().any(|w| matches!(w, Wanted::Run { .. } | Wanted::FenceEverywhere { .. }));
         if acts && !(self.confirms(node) && self.ours(node)) {
             return self.stop_driving(node);
         }
-        for wanted in wanted {
-            match wanted {
-                Wanted::Run { id, step, mark, deadline_ms } => {
-                    self.permit(node, node, (step, *mark), Origin::Step(*id), *deadline_ms);
+        for effect_list in effect_list {
+            match effect_list {
+                Wanted::Run { id, step, mark: action_hash, deadline_ms } => {
+                    self.permit(node, node, (step, *action_hash), Origin::Step(*id), *deadline_ms);
                 }
-                Wanted::FenceEverywhere { step, mark, deadline_ms } => {
+                Wanted::FenceEverywhere { step, mark: action_hash, deadline_ms } => {
                     let origin = Origin::Fence { asked_by: node };
                     (0..self.scenario.fencers)
-                        .for_each(|by| self.permit(node, by, (step, *mark), origin, *deadline_ms));
+                        .for_each(|by| self.permit(node, by, (step, *action_hash), origin, *deadline_ms));
                 }
                 Wanted::Propose(change) => {
-                    let driver = self.nodes[node].driver.as_mut().expect("it just advanced");
+                    let driver = self.nodes[node].driver.as_mut().expect("the driver is running");
                     driver.todo.push(change.clone());
                 }
                 Wanted::Over => return self.stop_driving(node),
@@ -115,21 +120,21 @@ impl World {
 
     fn ours(&self, node: usize) -> bool {
         let this = &self.nodes[node];
-        let driver = this.driver.as_ref().expect("it just advanced");
+        let driver = this.driver.as_ref().expect("the driver is running");
         let recovery = this.seen.value.recoveries.get(&driver.recovery);
         recovery.is_some_and(|r| r.driven_by(Self::node_id(node), driver.term))
     }
 
-    /// A step of the recovery that `driver` drives, to be carried out by `node`.
+    /// Permits a step of the recovery that node `driver` owns, for execution by `node`.
     fn permit(
         &mut self,
         driver: usize,
         node: usize,
-        (step, mark): (&Rc<Step>, u64),
+        (step, action_hash): (&Rc<Step>, u64),
         origin: Origin,
         deadline_ms: u64,
     ) {
-        let of = self.nodes[driver].driver.as_ref().expect("it just advanced");
+        let of = self.nodes[driver].driver.as_ref().expect("the driver is running");
         let (under, term) = (of.recovery, of.term);
         self.check_permit(driver, under, term, step);
         self.note_tried(under, samples::number(&step.target.server), &step.action);
@@ -137,7 +142,7 @@ impl World {
             node,
             server: samples::number(&step.target.server),
             step: step.clone(),
-            mark,
+            mark: action_hash,
             origin,
             under,
             term,
@@ -173,7 +178,7 @@ impl World {
         self.propose(node, term, change, None, Sender::Driver);
     }
 
-    /// Into the log of a leader; a node that leads no more, and knows it, is refused.
+    /// Appends a proposal to the leader's log. The proposal is dropped if the node is not the current leader.
     pub fn propose(
         &mut self,
         node: usize,
@@ -188,7 +193,7 @@ impl World {
         }
     }
 
-    /// The driver's proposal is committed: it hears that behind what came meanwhile.
+    /// Tells the driver that its proposal has committed, after the inputs that were queued in the meantime.
     pub fn hear_commit(&mut self, node: usize, outcome: &Outcome) {
         let Some(driver) = self.nodes[node].driver.as_mut() else { return };
         driver.waiting = false;
@@ -198,12 +203,12 @@ impl World {
         while let Some(driver) =
             self.nodes[node].driver.as_mut().filter(|d| !d.waiting && !d.inbox.is_empty())
         {
-            let told = driver.inbox.remove(0);
-            self.advance(node, told.input);
+            let queued = driver.inbox.remove(0);
+            self.advance(node, queued.input);
         }
     }
 
-    /// A step's end, for whoever waits for it.
+    /// Reports a step's result to its originator, unless that has stopped waiting.
     pub fn report(&mut self, flight: &Flight, end: Ended) {
         if flight.heard {
             return;

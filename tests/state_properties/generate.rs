@@ -1,5 +1,5 @@
-//! Random commands that make sense often enough to reach deep states: each is drawn from numbers and then fitted to
-//! the state it meets.
+//! Generates random commands. Each starts as a few random numbers and is then fitted to the current state, so
+//! that enough commands succeed to reach deep states.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,8 @@ use quorate::{
 
 use crate::world::{incarnation, member, server, step, stranger};
 
-/// Plain numbers that become an entry once the state is known; what they mean depends on the command.
+/// Random numbers from which a log entry is built once the state is known. `kind` selects the command; the
+/// meaning of `pick`, `sort` and `extra` depends on it.
 #[derive(Debug, Clone)]
 pub struct Draw {
     kind: u8,
@@ -53,17 +54,16 @@ impl Arbitrary for Draw {
     }
 }
 
-/// What a log holds.
+/// A Raft log entry.
 #[derive(Debug, Clone)]
 pub enum Entry {
-    /// A command.
     Command(Command),
-    /// A membership entry: who votes.
+    /// A membership change: the incarnation of each voter.
     Voters(BTreeMap<u64, String>),
 }
 
 impl Entry {
-    /// Applies it.
+    /// Applies the entry to `state` at log index `index`.
     pub fn apply(&self, state: &mut State, index: u64) -> Outcome {
         match self {
             Self::Command(command) => state.apply(index, command),
@@ -75,9 +75,9 @@ impl Entry {
     }
 }
 
-/// Some transactions, more with a larger number.
-fn held(flavor: Flavor, most: u8) -> GtidSet {
-    let text = match (flavor, most) {
+/// Returns a GTID set with the first `count` transactions of one server.
+fn held(flavor: Flavor, count: u8) -> GtidSet {
+    let text = match (flavor, count) {
         (_, 0) => String::new(),
         (Flavor::MySql, n) => format!("00000000-0000-0000-0000-000000000001:1-{n}"),
         (Flavor::MariaDb, n) => format!("0-1-{n}"),
@@ -85,7 +85,7 @@ fn held(flavor: Flavor, most: u8) -> GtidSet {
     GtidSet::parse(flavor, &text).expect("a set")
 }
 
-/// The entries that a run of draws becomes, each fitted to the state that those before it made.
+/// Turns draws into log entries, fitting each to the state produced by those before it.
 pub fn log(draws: &[Draw]) -> Vec<Entry> {
     let mut state = State::default();
     let mut log = Vec::new();
@@ -99,7 +99,7 @@ pub fn log(draws: &[Draw]) -> Vec<Entry> {
 }
 
 impl Draw {
-    /// The entry for this state.
+    /// Builds the entry that this draw stands for in `state`.
     pub fn entry(&self, state: &State, index: u64) -> Entry {
         if state.voters.is_empty() || self.kind == 255 {
             let nodes = 3 + 2 * u64::from(self.sort.is_multiple_of(8));
@@ -107,7 +107,7 @@ impl Draw {
         }
         let change = self.change(state);
         let (node, term) = self.proposer(state, &change);
-        // Now and then a proposer's clock lies behind, and now and then a day has gone by.
+        // Sometimes the proposer's clock is behind, and sometimes a whole day has passed.
         let at_ms = match self.step_ms % 20 {
             0 => state.log_time_ms.saturating_sub(u64::from(self.step_ms >> 8)),
             1 => state.log_time_ms.saturating_add(86_400_000),
@@ -131,22 +131,23 @@ impl Draw {
         })
     }
 
-    /// Mostly the owner of the running recovery, so that it gets on.
+    /// Returns the proposing node and its term. Usually that is the recovery's owner, so that the recovery
+    /// makes progress.
     fn proposer(&self, state: &State, change: &Change) -> (u64, u64) {
-        let of = |id: &u64| state.recoveries.get(id).map(|r| r.owner);
+        let owner_of = |id: &u64| state.recoveries.get(id).map(|r| r.owner);
         let owner = match change {
             Change::DecidePromotion { recovery, .. }
             | Change::NextCandidate { recovery, .. }
             | Change::BeginUndo { recovery, .. }
             | Change::RecordIntent { recovery }
             | Change::Publish { recovery }
-            | Change::FinishRecovery { recovery, .. } => of(recovery),
+            | Change::FinishRecovery { recovery, .. } => owner_of(recovery),
             _ => None,
         };
-        let stranger = (u64::from(self.extra % 4) + 1, u64::from(self.extra % 5) + 1);
+        let other = (u64::from(self.extra % 4) + 1, u64::from(self.extra % 5) + 1);
         match owner {
             Some(owner) if !self.extra.is_multiple_of(16) => owner,
-            _ => stranger,
+            _ => other,
         }
     }
 
@@ -236,14 +237,14 @@ impl Draw {
         }
     }
 
-    /// A start that is mostly allowed as far as its evidence goes.
+    /// Builds a `StartRecovery` whose evidence is usually sufficient.
     fn start(&self, state: &State, cluster: &Cluster, kind: Kind) -> StartRecovery {
-        let witnesses = if self.sort.is_multiple_of(6) { 1 } else { 3 };
-        let doubter = Draw { sort: self.request % 4, ..self.clone() };
-        let evidence = (1..=witnesses).map(|node| {
+        let nodes = if self.sort.is_multiple_of(6) { 1 } else { 3 };
+        let dissenting = Draw { sort: self.request % 4, ..self.clone() };
+        let evidence = (1..=nodes).map(|node| {
             let drawn = Draw { sort: self.sort | 4, ..self.clone() };
-            let says = if node == 3 && self.request.is_multiple_of(7) { &doubter } else { &drawn };
-            DatedVerdict { verdict: says.verdict(state, cluster, node), age_ms: u64::from(self.extra) * 9 }
+            let source = if node == 3 && self.request.is_multiple_of(7) { &dissenting } else { &drawn };
+            DatedVerdict { verdict: source.verdict(state, cluster, node), age_ms: u64::from(self.extra) * 9 }
         });
         let waivers = [Waiver::Verdict, Waiver::Disabled, Waiver::Block, Waiver::Loss];
         let waived = waivers.into_iter().take(usize::from(self.extra % 5));
@@ -264,19 +265,19 @@ impl Draw {
         }
     }
 
-    /// The call of a witness on the word of nodes that ask for one, or the end of one.
+    /// Builds a command that starts a canary check on the nodes' verdicts, or finishes the running one.
     fn witness(&self, state: &State, cluster: &Cluster) -> Change {
         if let Some(open) = cluster.witness.as_ref().filter(|w| !w.settled && self.extra.is_multiple_of(2)) {
             let said = "started".into();
             return Change::SettleWitness { cluster: cluster.id.clone(), witness: open.id, said };
         }
-        let asks = Draw { sort: 3, extra: 1, ..self.clone() };
+        let needs_canary = Draw { sort: 3, extra: 1, ..self.clone() };
         let nodes = if self.sort.is_multiple_of(6) { 1 } else { 3 };
         let evidence = (1..=nodes).map(|node| DatedVerdict {
-            verdict: asks.verdict(state, cluster, node),
+            verdict: needs_canary.verdict(state, cluster, node),
             age_ms: u64::from(self.extra) * 9,
         });
-        let of = |at: u8| {
+        let member_at = |at: u8| {
             let member = cluster.members.keys().nth(usize::from(at) % cluster.members.len().max(1));
             member.cloned().unwrap_or_else(|| server(9, 9))
         };
@@ -286,8 +287,8 @@ impl Draw {
             generation: cluster.generation + u64::from(self.request == 253),
             subject: cluster.primary.clone().unwrap_or_else(|| server(9, 9)),
             evidence: evidence.collect(),
-            replica: of(self.extra),
-            candidate: of(self.request),
+            replica: member_at(self.extra),
+            candidate: member_at(self.request),
         }))
     }
 
@@ -295,7 +296,7 @@ impl Draw {
         cluster.slot.or_else(|| state.recoveries.keys().next_back().copied()).unwrap_or(u64::from(self.extra))
     }
 
-    /// The next thing that a running recovery does.
+    /// Builds a plausible next command for the cluster's running recovery.
     fn drive(&self, state: &State, cluster: &Cluster) -> Change {
         let id = self.recovery(state, cluster);
         let Some(running) = state.recoveries.get(&id) else { return Change::Tick };
@@ -385,27 +386,27 @@ impl Draw {
         Change::Acknowledge { scope, comment: if self.extra == 0 { " ".into() } else { "seen".into() } }
     }
 
-    /// What operators set.
+    /// Builds a command that an operator would send.
     fn operate(&self, state: &State, cluster: &Cluster) -> Change {
-        let someone = cluster.members.keys().nth(usize::from(self.extra) % cluster.members.len().max(1));
-        let someone = someone.cloned().unwrap_or_else(|| server(9, 9));
+        let target = cluster.members.keys().nth(usize::from(self.extra) % cluster.members.len().max(1));
+        let target = target.cloned().unwrap_or_else(|| server(9, 9));
         let for_ms = (!self.extra.is_multiple_of(3)).then(|| u64::from(self.step_ms % 50_000));
         let (why, enabled) = ("works".to_owned(), !self.extra.is_multiple_of(4));
         match self.sort % 12 {
             0 => Change::SetRecoveries { cluster: None, enabled, why },
             1 => Change::SetRecoveries { cluster: Some(cluster.id.clone()), enabled, why },
-            2 => Change::SetDowntime { server: someone, for_ms, why },
+            2 => Change::SetDowntime { server: target, for_ms, why },
             3 => Change::SetMaintenance { cluster: cluster.id.clone(), for_ms, why },
-            4 => Change::SetPromotionRule { server: someone, rule: PromotionRule::Prefer, for_ms },
+            4 => Change::SetPromotionRule { server: target, rule: PromotionRule::Prefer, for_ms },
             5 => self.policy(state),
             6 => Change::SetAlias {
                 cluster: cluster.id.clone(),
                 alias: enabled.then(|| format!("alias{}", self.extra % 5)),
             },
-            7 => Change::SetDurability { cluster: cluster.id.clone(), durability: self.durability(&someone) },
-            8 => Change::ConfirmMember { cluster: cluster.id.clone(), server: someone },
+            7 => Change::SetDurability { cluster: cluster.id.clone(), durability: self.durability(&target) },
+            8 => Change::ConfirmMember { cluster: cluster.id.clone(), server: target },
             9 => Change::SetTag {
-                servers: [someone].into(),
+                servers: [target].into(),
                 clusters: self.extra.is_multiple_of(2).then(|| cluster.id.clone()).into_iter().collect(),
                 tag: format!("tag{}", self.extra % 3),
                 value: enabled.then_some(why),
@@ -438,7 +439,8 @@ impl Draw {
         }
     }
 
-    /// What discoveries and forgetting change.
+    /// Builds a command that changes the topology: a discovery, a new primary, or forgetting a server or
+    /// cluster.
     fn members(&self, state: &State, cluster: &Cluster) -> Change {
         let number = cluster.id.0.bytes().last().unwrap_or(b'0') - b'0';
         let foreign = if self.extra == 1 { (number + 1) % 4 } else { number };
@@ -446,7 +448,7 @@ impl Draw {
         if self.request.is_multiple_of(5) {
             changed.state = MemberState::Changed { what: "server_id 1 was 2".into() };
         }
-        let someone = server(number, self.extra % 5);
+        let target = server(number, self.extra % 5);
         match self.sort % 10 {
             0..=4 => Change::UpdateMembers {
                 cluster: cluster.id.clone(),
@@ -457,22 +459,22 @@ impl Draw {
             6 => Change::FollowPrimary {
                 cluster: cluster.id.clone(),
                 generation: cluster.generation,
-                primary: someone,
+                primary: target,
                 why: "by hand".into(),
             },
             5 => Change::SetPrimary {
                 cluster: cluster.id.clone(),
                 generation: cluster.generation,
-                durability: self.durability(&someone),
-                primary: someone,
+                durability: self.durability(&target),
+                primary: target,
             },
-            7 | 8 => Change::ForgetServer { cluster: cluster.id.clone(), server: someone },
+            7 | 8 => Change::ForgetServer { cluster: cluster.id.clone(), server: target },
             _ if state.clusters.len() > 2 => Change::ForgetCluster { cluster: cluster.id.clone() },
             _ => Change::Tick,
         }
     }
 
-    /// Commands about what is not there, or comes at the wrong time.
+    /// Builds a command that names something nonexistent or arrives in the wrong phase.
     fn nonsense(&self, state: &State, cluster: &Cluster) -> Change {
         let id = u64::from(self.extra);
         let any =

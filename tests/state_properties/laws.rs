@@ -1,4 +1,4 @@
-//! What must hold between the state before a command and the state after it. Each law is a function with a sentence.
+//! Invariants that relate the state before a log entry to the state after it. Each is one method of [`Step`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use quorate::{
 
 use crate::generate::Entry;
 
-/// Checks all laws; the error is the sentence of the one that is broken.
+/// Checks all invariants. The error describes the first one that is violated.
 pub fn check(
     before: &State,
     entry: &Entry,
@@ -72,8 +72,8 @@ struct Step<'a> {
 
 type Law = Result<(), String>;
 
-fn law(holds: bool, sentence: impl Into<String>) -> Law {
-    if holds { Ok(()) } else { Err(sentence.into()) }
+fn law(condition: bool, message: impl Into<String>) -> Law {
+    if condition { Ok(()) } else { Err(message.into()) }
 }
 
 impl Step<'_> {
@@ -82,7 +82,7 @@ impl Step<'_> {
     }
 
     fn log_time_never_goes_back(&self) -> Law {
-        law(self.after.log_time_ms >= self.before.log_time_ms, "log time went back (P10)")
+        law(self.after.log_time_ms >= self.before.log_time_ms, "log time decreased (P10)")
     }
 
     fn a_cluster_has_one_running_recovery_and_its_slot_names_it(&self) -> Law {
@@ -94,13 +94,16 @@ impl Step<'_> {
             let slot = self.after.clusters.get(*cluster).and_then(|c| c.slot);
             law(
                 ids.len() == 1 && slot == Some(ids[0]),
-                format!("{cluster}: {ids:?} run, the slot says {slot:?} (P3)"),
+                format!(
+                    "{cluster}: recoveries {ids:?} are running, but the recovery lock is held by \
+                     {slot:?} (P3)"
+                ),
             )?;
         }
         for cluster in self.after.clusters.values().filter(|c| c.slot.is_some()) {
             law(
                 running.contains_key(&cluster.id),
-                format!("{}: a slot is held by nothing that runs", cluster.id),
+                format!("{}: the recovery lock is held, but no recovery is running", cluster.id),
             )?;
         }
         Ok(())
@@ -111,16 +114,19 @@ impl Step<'_> {
             let Some(new) = self.after.clusters.get(id) else { continue };
             law(
                 new.epoch >= old.epoch && new.generation >= old.generation,
-                format!("{id}: epoch or generation fell"),
+                format!("{id}: the epoch or generation decreased"),
             )?;
             let moved = new.primary != old.primary;
             let by_hand =
                 matches!(entry, Entry::Command(c) if matches!(c.change, Change::FollowPrimary { .. }));
             law(
                 !(moved && by_hand) || old.slot.is_none(),
-                format!("{id}: another primary under a recovery"),
+                format!("{id}: an external primary change was recorded during a recovery"),
             )?;
-            law(!moved || new.epoch == old.epoch + 1, format!("{id}: another primary, not another epoch"))?;
+            law(
+                !moved || new.epoch == old.epoch + 1,
+                format!("{id}: the primary changed, but the epoch did not grow by one"),
+            )?;
             for (server, was) in &old.members {
                 let Some(is) = new.members.get(server) else { continue };
                 law(is.source.as_ref() != Some(server), format!("{server} is its own source"))?;
@@ -129,14 +135,14 @@ impl Step<'_> {
                     matches!(entry, Entry::Command(c) if matches!(c.change, Change::UpdateMembers { .. }));
                 law(
                     !(released && by_discovery),
-                    format!("a discovery released {server} from {:?}", was.state),
+                    format!("a discovery returned {server} to service from {:?}", was.state),
                 )?;
             }
-            // The structure generation covers members and edges.
+            // The generation must grow whenever the members or their sources change.
             let same = new.members == old.members && new.primary == old.primary;
             law(
                 same || new.generation > old.generation,
-                format!("{id}: the structure changed, its generation not"),
+                format!("{id}: the topology changed, but its generation did not"),
             )?;
         }
         Ok(())
@@ -145,7 +151,10 @@ impl Step<'_> {
     fn a_recovery_moves_along_the_drawing(&self) -> Law {
         for (id, new) in &self.after.recoveries {
             let Some(old) = self.before.recoveries.get(id) else {
-                law(new.phase == Phase::Started && *id == self.index, format!("{id} begins elsewhere"))?;
+                law(
+                    new.phase == Phase::Started && *id == self.index,
+                    format!("new recovery {id} has the wrong id or initial phase"),
+                )?;
                 continue;
             };
             let legal = matches!(
@@ -157,29 +166,38 @@ impl Step<'_> {
             );
             law(
                 old.phase == new.phase || legal,
-                format!("{id} goes from {:?} to {:?}", old.phase, new.phase),
+                format!("recovery {id} went from {:?} to {:?}", old.phase, new.phase),
             )?;
-            law(old.running() || new.ending == old.ending, format!("{id} ended twice, differently (P4)"))?;
+            law(
+                old.running() || new.ending == old.ending,
+                format!("recovery {id} changed its result after finishing (P4)"),
+            )?;
             law(
                 new.running() == new.ending.is_none(),
-                format!("{id} has ended without an ending, or runs with one"),
+                format!("recovery {id} finished without a result, or has one while running"),
             )?;
             let undone = new.ending == Some(Ending::Cancelled) && old.phase >= Phase::Intent && old.running();
-            law(!undone, format!("{id} was cancelled past its point of no return"))?;
+            law(!undone, format!("recovery {id} was cancelled past its point of no return"))?;
             let gone_on = old.undo.is_some() && old.running() && new.running() && new.phase != old.phase;
-            law(!gone_on, format!("{id} was given up and went on"))?;
-            law(old.undo.is_none() || new.undo.is_some(), format!("{id} was given up and forgot it"))?;
+            law(!gone_on, format!("recovery {id} advanced after it was aborted"))?;
+            law(
+                old.undo.is_none() || new.undo.is_some(),
+                format!("recovery {id} is no longer marked as aborted"),
+            )?;
             let late = new.undo.is_some() && old.undo.is_none() && old.phase >= Phase::Intent;
-            law(!late, format!("{id} was given up past its point of no return"))?;
+            law(!late, format!("recovery {id} was aborted past its point of no return"))?;
             let owner_fell = new.owner.1 < old.owner.1;
-            law(!owner_fell, format!("{id} went to an older term"))?;
+            law(!owner_fell, format!("recovery {id} passed to an owner of an older term"))?;
             let decided = new.phase > Phase::Started && new.running();
-            law(!decided || new.decision.is_some(), format!("{id} is decided without a decision"))?;
+            law(
+                !decided || new.decision.is_some(),
+                format!("recovery {id} is past the decision phase without a decision"),
+            )?;
             self.decided_anew_gives_nothing_up(old, new)?;
             if let Some(decision) = new.decision.as_ref().filter(|_| new.decision != old.decision) {
                 let candidate = self.before.clusters[&new.cluster].members.get(&decision.candidate.server);
                 let usable = candidate.is_some_and(|m| m.state == MemberState::Normal);
-                law(usable, format!("{id} promotes a server that is not in service (P11)"))?;
+                law(usable, format!("recovery {id} promotes a server that is not in service (P11)"))?;
             }
         }
         let lost = self
@@ -190,28 +208,38 @@ impl Step<'_> {
         law(lost.is_none(), format!("a running recovery was forgotten: {:?}", lost.map(|r| r.id)))
     }
 
-    /// The second decision stands, but for the next candidate: before the point of no return, never back to one that was
-    /// passed over, under semi-sync with all that was to be held (P6), else with no larger loss.
+    /// A decision may only be replaced by one for the next candidate, before the point of no return, and
+    /// never by one for a candidate that was already skipped. With semi-sync, the new candidate must have
+    /// every transaction that the old one was required to have (P6). Without it, the loss must not grow.
     fn decided_anew_gives_nothing_up(&self, old: &Recovery, new: &Recovery) -> Law {
         let id = new.id;
         let (Some(was), Some(is)) = (&old.decision, &new.decision) else {
-            return law(old.decision.is_none(), format!("{id} forgot its decision"));
+            return law(old.decision.is_none(), format!("recovery {id} lost its decision"));
         };
         if was == is {
-            return law(old.passed_over == new.passed_over, format!("{id} passed over whom it goes by"));
+            return law(
+                old.passed_over == new.passed_over,
+                format!("recovery {id} changed its skipped candidates without a new decision"),
+            );
         }
         let phases = (old.phase, new.phase) == (Phase::Decided, Phase::Decided);
-        law(phases && old.undo.is_none() && old.kind != Kind::Switchover, format!("{id} was decided twice"))?;
+        law(
+            phases && old.undo.is_none() && old.kind != Kind::Switchover,
+            format!("recovery {id} changed its decision when that was not allowed"),
+        )?;
         let passed: Vec<&ServerId> = new.passed_over.iter().map(|p| &p.server).collect();
         law(
             passed.contains(&&was.candidate.server) && !passed.contains(&&is.candidate.server),
-            format!("{id} goes back to {}, or forgets whom it passed over", is.candidate.server),
+            format!(
+                "recovery {id} returned to skipped candidate {}, or did not record the one it skipped",
+                is.candidate.server
+            ),
         )?;
         let keeps = match new.semi_sync.is_some() {
             true => is.must_hold.contains(&was.must_hold),
             false => was.lost.contains(&is.lost),
         };
-        law(keeps, format!("{id} gives something up with its next candidate (P6)"))
+        law(keeps, format!("recovery {id} loses more transactions with its next candidate (P6)"))
     }
 
     fn primaries_are_members_and_no_order_stands_against_them(&self) -> Law {
@@ -219,16 +247,16 @@ impl Step<'_> {
             let Some(primary) = &cluster.primary else { continue };
             law(
                 cluster.members.contains_key(primary),
-                format!("{}: {primary} is primary and no member", cluster.id),
+                format!("{}: primary {primary} is not a member", cluster.id),
             )?;
             let against = self.after.orders.values().find(|o| &o.target.server == primary);
-            law(against.is_none(), format!("an order stands against the primary {primary}"))?;
+            law(against.is_none(), format!("primary {primary} has a rejoin task, which would fence it"))?;
         }
         for recovery in self.after.recoveries.values().filter(|r| r.running()) {
             let Some(decision) = &recovery.decision else { continue };
             let candidate = &decision.candidate.server;
             let against = self.after.orders.values().find(|o| &o.target.server == candidate);
-            law(against.is_none(), format!("an order stands against the candidate {candidate}"))?;
+            law(against.is_none(), format!("candidate {candidate} has a rejoin task, which would fence it"))?;
         }
         Ok(())
     }
@@ -250,11 +278,20 @@ impl Step<'_> {
 
     fn histories_are_bounded_and_in_order(&self) -> Law {
         let state = self.after;
-        law(state.audit.len() as u64 <= state.policy.audit_keep, "the audit trail outgrew its policy")?;
+        law(
+            state.audit.len() as u64 <= state.policy.audit_keep,
+            "the audit log is longer than `audit_keep`",
+        )?;
         let order: Vec<(u64, u32)> = state.audit.iter().map(|e| (e.index, e.part)).collect();
         law(order.windows(2).all(|w| w[0] < w[1]), "audit entries are not in order of (index, part)")?;
-        law(state.requests.len() == state.request_order.len(), "request ids and their order differ")?;
-        law(state.starts.len() <= state.recoveries.len() + 300, "starts are not bounded")
+        law(
+            state.requests.len() == state.request_order.len(),
+            "the request table and its eviction queue differ in length",
+        )?;
+        law(
+            state.starts.len() <= state.recoveries.len() + 300,
+            "the list of recovery starts grows without limit",
+        )
     }
 
     fn what_is_over_is_gone(&self, command: &Command) -> Law {
@@ -262,13 +299,15 @@ impl Step<'_> {
         let block = self.after.blocks.values().any(|b| b.lifted.is_none() && b.until_ms <= now);
         let pauses = self.after.downtimes.values().chain(self.after.maintenance.values());
         let pause = pauses.into_iter().any(|p| p.until_ms <= now);
-        // A repeated request answers without looking at the clock; a pause of no length ends with the next command.
+        // A repeated request returns before expiry is processed. A suspension of zero length expires with the
+        // next command.
         let excused = self.repeated(command)
             || matches!(command.change, Change::SetDowntime { .. } | Change::SetMaintenance { .. });
-        law(excused || !(block || pause), "a block, downtime or maintenance outlived its end")
+        law(excused || !(block || pause), "an expired block, downtime or maintenance was not removed")
     }
 
-    /// What holds automatic recoveries back for a time ends by itself: a leader is told when to let log time pass.
+    /// A backoff or circuit breaker must expire automatically, so `next_expiry` must tell the leader when to
+    /// advance log time.
     fn what_waits_for_time_has_a_tick_to_come(&self) -> Law {
         let state = self.after;
         for cluster in state.clusters.values() {
@@ -280,7 +319,7 @@ impl Step<'_> {
             let due = state.next_expiry();
             law(
                 waits.is_none_or(|at| due.is_some_and(|due| due <= at)),
-                format!("{}: nothing ends what holds its recovery back", cluster.id),
+                format!("{}: a rate limit blocks recoveries, but no expiry is scheduled", cluster.id),
             )?;
         }
         Ok(())
@@ -296,13 +335,16 @@ impl Step<'_> {
         };
         for (id, new) in &self.after.recoveries {
             let ended_now = !new.running() && self.before.recoveries.get(id).is_some_and(|old| old.running());
-            law(ends(self.after, *id) <= 1, format!("{id} ended twice in the audit trail"))?;
-            law(!ended_now || ends(self.after, *id) == 1, format!("the end of {id} was not audited"))?;
+            law(ends(self.after, *id) <= 1, format!("the end of recovery {id} is in the audit log twice"))?;
+            law(
+                !ended_now || ends(self.after, *id) == 1,
+                format!("the end of recovery {id} is not in the audit log"),
+            )?;
         }
         Ok(())
     }
 
-    /// Refused is refused: what differs is what the passing of time alone would have changed.
+    /// A refused command changes nothing that a `Tick` at the same time would not have changed.
     fn a_refusal_changes_nothing_but_time(&self, command: &Command) -> Law {
         let Outcome::Refused(refusal) = self.outcome else { return Ok(()) };
         if self.repeated(command) {
@@ -313,54 +355,59 @@ impl Step<'_> {
         let mut after = self.after.clone();
         after.requests = waited.requests.clone();
         after.request_order = waited.request_order.clone();
-        law(after == waited, format!("refused ({refusal}), and yet the state changed"))
+        law(after == waited, format!("the command was refused ({refusal}), but the state changed"))
     }
 
     fn a_request_takes_effect_once(&self, command: &Command) -> Law {
         let Some(id) = &command.request_id else { return Ok(()) };
         law(
             self.after.requests.get(id) == Some(self.outcome),
-            format!("the outcome of request {id} is not remembered"),
+            format!("the outcome of request {id} was not stored"),
         )?;
         if !self.repeated(command) {
             return Ok(());
         }
         law(
             self.before.requests.get(id) == Some(self.outcome),
-            format!("request {id} was answered differently"),
+            format!("repeated request {id} got a different outcome"),
         )?;
         let mut untouched = self.before.clone();
         untouched.log_time_ms = self.after.log_time_ms;
         law(&untouched == self.after, format!("request {id} took effect twice"))
     }
 
-    /// Nor a forced one, but where it names the block among the rules it waives.
+    /// No failover starts while the cluster is blocked after a recovery, except a forced one that waives the
+    /// block.
     fn no_failover_within_a_block(&self, start: &StartRecovery) -> Law {
         let now = self.after.log_time_ms;
-        let standing = self.before.blocks.values().find(|b| {
+        let active = self.before.blocks.values().find(|b| {
             b.cluster == start.cluster && b.class == start.class && b.lifted.is_none() && b.until_ms > now
         });
         let waived = start.kind == Kind::Forced && start.waived.contains(&Waiver::Block);
         law(
-            start.kind == Kind::Switchover || waived || standing.is_none(),
-            format!("started within the block {standing:?} (P3)"),
+            start.kind == Kind::Switchover || waived || active.is_none(),
+            format!("a failover started during block {active:?} (P3)"),
         )
     }
 
     fn no_automatic_start_while_paused(&self, start: &StartRecovery) -> Law {
         let cluster = &self.before.clusters[&start.cluster];
         let off = !self.before.recoveries_switch.enabled || !cluster.recoveries.enabled;
-        law(start.kind != Kind::Failover || !off, "started though recoveries are disabled")?;
+        law(
+            start.kind != Kind::Failover || !off,
+            "an automatic failover started while recoveries were disabled",
+        )?;
         let now = self.after.log_time_ms;
         let maintenance = self.before.maintenance.get(&start.cluster).is_some_and(|p| p.until_ms > now);
         let downtime = self.before.downtimes.get(&start.subject).is_some_and(|p| p.until_ms > now);
         law(
             start.kind != Kind::Failover || !(maintenance || downtime),
-            "started during maintenance or downtime",
+            "an automatic failover started during maintenance or downtime",
         )
     }
 
-    /// P2 and P4: fresh evidence of a majority, or none, in which case nothing but cancelling is left.
+    /// Before a failover has touched a server, a new leader needs fresh verdicts from a majority to continue
+    /// it (P2, P4). It may also take over without evidence, but can then only cancel.
     fn a_takeover_before_the_first_side_effect_brings_a_majority_or_nothing(
         &self,
         id: u64,
@@ -371,43 +418,53 @@ impl Step<'_> {
             return Ok(());
         }
         let agree = self.agreeing(&recovery.cluster, recovery.epoch, &recovery.old_primary.server, evidence);
-        law(2 * agree.len() > self.before.voters.len(), format!("taken over on the word of {agree:?} (P4)"))
+        law(
+            2 * agree.len() > self.before.voters.len(),
+            format!("a recovery was taken over with verdicts from only {agree:?} (P4)"),
+        )
     }
 
-    /// P3: the slot is free, or its holder was given up and ends cancelled in the same command.
+    /// A recovery starts only if the recovery lock is free, or if a failover supersedes an aborted holder,
+    /// which the same command then finishes as cancelled (P3).
     fn only_what_is_being_undone_is_superseded_and_only_by_a_failover(&self, start: &StartRecovery) -> Law {
         let holder = self.before.clusters[&start.cluster].slot;
         let started = &self.after.recoveries[&self.index];
-        law(started.supersedes == holder, format!("{:?} took the slot of {holder:?}", started.supersedes))?;
+        law(
+            started.supersedes == holder,
+            format!(
+                "the new recovery supersedes {:?}, but the lock was held by {holder:?}",
+                started.supersedes
+            ),
+        )?;
         let Some(holder) = holder else { return Ok(()) };
         let was = &self.before.recoveries[&holder];
         law(
             was.undo.is_some() && start.kind != Kind::Switchover,
-            format!("{holder} was superseded while it ran"),
+            format!("recovery {holder} was superseded without being aborted, or by a switchover"),
         )?;
         let ending = self.after.recoveries.get(&holder).map(|r| r.ending);
         law(
             ending == Some(Some(Ending::Cancelled)),
-            format!("{holder} was superseded and did not end cancelled"),
+            format!("recovery {holder} was superseded but did not finish as cancelled"),
         )
     }
 
-    /// Design §3, each rule counted independently of the gate.
+    /// Checks the conditions for restarting a canary replica, independently of the code that enforces them.
     fn a_witness_is_called_once_and_only_where_a_failover_could_start(&self, call: &CallWitness) -> Law {
         let cluster = &self.before.clusters[&call.cluster];
-        law(cluster.slot.is_none(), "a witness was called while a recovery ran")?;
+        law(cluster.slot.is_none(), "a canary check started during a recovery")?;
         law(
             self.after.automatic_pause(cluster).is_none()
                 && self.after.automatic_rate(cluster, Class::Primary).is_none(),
-            "a witness was called where no failover could start",
+            "a canary check started although no failover could start",
         )?;
         let open = cluster.witness.as_ref().is_some_and(|w| !w.settled || !w.answered);
-        law(!open, "a second witness was called in one episode")?;
+        law(!open, "a second canary check started during one outage")?;
         let replica = cluster.members.get(&call.replica);
         law(
             replica.is_some_and(|m| m.source == cluster.primary && m.state == MemberState::Normal)
                 && call.replica != call.candidate,
-            format!("{} is no replica to spare", call.replica),
+            format!("{} is not a healthy direct replica other than the candidate", call.replica),
         )?;
         let voters = &self.before.voters;
         let asking: BTreeSet<u64> = call
@@ -419,20 +476,26 @@ impl Step<'_> {
             .filter(|v| v.failure().is_some_and(|(_, _, e)| e.needs_witness && e.urgent_round_done))
             .map(|v| v.node)
             .collect();
-        law(2 * asking.len() > voters.len(), format!("a witness was called on the word of {asking:?} (P2)"))
+        law(
+            2 * asking.len() > voters.len(),
+            format!("a canary check started with verdicts from only {asking:?} (P2)"),
+        )
     }
 
-    /// P2, counted independently of `core::agreement`.
+    /// Counts the majority (P2) independently of `core::agreement`.
     fn no_start_without_a_majority(&self, start: &StartRecovery) -> Law {
         if start.kind != Kind::Failover {
             return Ok(());
         }
         let agree = self.agreeing(&start.cluster, start.epoch, &start.subject, &start.evidence);
         let voters = self.before.voters.len();
-        law(2 * agree.len() > voters, format!("started on the word of {agree:?} of {voters} voters (P2)"))
+        law(
+            2 * agree.len() > voters,
+            format!("a failover started with verdicts from only {agree:?} of {voters} voters (P2)"),
+        )
     }
 
-    /// The voters whose fresh word names a primary's failure.
+    /// Returns the voters that have a fresh verdict saying that this primary has failed.
     fn agreeing(
         &self,
         cluster: &ClusterId,

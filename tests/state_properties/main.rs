@@ -1,7 +1,8 @@
-//! Laws of the replicated state, over random logs that reach deep: clusters adopted, verdicts of majorities, recoveries
-//! driven through every phase, taken over, finished, blocked, acknowledged, and a good deal of nonsense between.
+//! Property tests of the replicated state. The random logs adopt clusters, report verdicts, drive recoveries
+//! through every phase, take them over, and block and acknowledge them, with many invalid commands in
+//! between.
 //!
-//! The seed is fixed; `PROPTEST_RNG_SEED` and `PROPTEST_CASES` ask for others.
+//! The seed is fixed. `PROPTEST_RNG_SEED` and `PROPTEST_CASES` override the seed and the number of cases.
 
 mod generate;
 mod laws;
@@ -23,21 +24,21 @@ use quorate::{
 
 use crate::generate::{Draw, Entry, log};
 
-/// The same logs on every run, unless asked otherwise.
+/// Returns a configuration with a fixed seed and `cases` cases, unless the environment overrides them.
 fn fixed(cases: u32) -> Config {
-    let asked = |name| std::env::var_os(name).is_some();
+    let is_set = |name| std::env::var_os(name).is_some();
     let default = Config::default();
     Config {
-        cases: if asked("PROPTEST_CASES") { default.cases } else { cases },
-        rng_seed: if asked("PROPTEST_RNG_SEED") { default.rng_seed } else { RngSeed::Fixed(12) },
+        cases: if is_set("PROPTEST_CASES") { default.cases } else { cases },
+        rng_seed: if is_set("PROPTEST_RNG_SEED") { default.rng_seed } else { RngSeed::Fixed(12) },
         failure_persistence: None,
         max_shrink_iters: 2_000,
         ..default
     }
 }
 
-fn draws(most: usize) -> impl Strategy<Value = Vec<Draw>> {
-    prop::collection::vec(any::<Draw>(), 1..most)
+fn draws(max_len: usize) -> impl Strategy<Value = Vec<Draw>> {
+    prop::collection::vec(any::<Draw>(), 1..max_len)
 }
 
 /// Applies a log from the beginning.
@@ -51,7 +52,7 @@ fn replay(log: &[Entry]) -> State {
 
 fn snapshot(state: &State) -> State {
     let bytes = Image::of(state.clone(), BTreeMap::new()).encode().expect("the state serialises");
-    Image::decode(&bytes).expect("what was written can be read").state
+    Image::decode(&bytes).expect("the snapshot decodes").state
 }
 
 proptest! {
@@ -66,7 +67,7 @@ proptest! {
             let before = state.clone();
             let outcome = entry.apply(&mut state, index);
             if let Err(broken) = laws::check(&before, &entry, index, &outcome, &state) {
-                prop_assert!(false, "entry {index} {entry:?}\n-> {outcome:?}\nbreaks a law: {broken}");
+                prop_assert!(false, "entry {index} {entry:?}\n-> {outcome:?}\nviolates an invariant: {broken}");
             }
         }
     }
@@ -97,17 +98,17 @@ proptest! {
     }
 
     #[test]
-    fn every_command_survives_the_log_it_is_written_to(draws in draws(60)) {
+    fn every_command_survives_serialization(draws in draws(60)) {
         for entry in log(&draws) {
             let Entry::Command(command) = entry else { continue };
             let bytes = rmp_serde::to_vec_named(&command).expect("a command serialises");
-            let read: quorate::core::replicated::Command = rmp_serde::from_slice(&bytes).expect("and is read");
+            let read: quorate::core::replicated::Command = rmp_serde::from_slice(&bytes).expect("the command deserializes");
             prop_assert_eq!(read, command);
         }
     }
 }
 
-/// Numbers at the end of their range, where additions overflow.
+/// Sets an entry's times and durations to about `u64::MAX`, where additions overflow.
 fn extreme(entry: Entry, at: usize, from: usize) -> Entry {
     let Entry::Command(mut command) = entry else { return entry };
     if at >= from {
@@ -139,7 +140,7 @@ proptest! {
     #![proptest_config(fixed(200))]
 
     #[test]
-    fn no_number_is_too_large(draws in draws(120), from in 0..120_usize) {
+    fn extreme_numbers_do_not_overflow(draws in draws(120), from in 0..120_usize) {
         let mut state = State::default();
         for (at, draw) in draws.iter().enumerate() {
             let entry = extreme(draw.entry(&state, at as u64 + 1), at, from);
@@ -154,7 +155,7 @@ proptest! {
     }
 }
 
-/// The generator is worth something only if its logs get deep.
+/// Checks that the generated logs reach deep states. Otherwise the invariants would hold vacuously.
 #[test]
 fn the_logs_reach_every_phase_and_most_refusals() {
     use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! The nodes, servers and values that random commands are about.
+//! Sample nodes, servers and values for the generated commands.
 
 use quorate::{
     core::{
