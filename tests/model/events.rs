@@ -1,4 +1,4 @@
-//! Everything that may happen next, and that it happens.
+//! The model's transitions: which events are enabled in a world, and what each does.
 
 use quorate::core::{replicated::Kind, structure::orders::OrderStage};
 
@@ -10,60 +10,61 @@ use crate::{
     world::{Driver, NODES, Place, World},
 };
 
-/// One event. Faults among them are limited by the scenario.
+/// One transition. The scenario limits how many faults may occur on a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     /// The leader proposes a recovery.
     Start(Kind),
-    /// A client that heard nothing asks for its recovery again, in another leader's term.
+    /// A client that got no response repeats its request after a leader change.
     AskAgain,
-    /// The leader's first proposal is committed.
+    /// The leader's oldest pending proposal commits.
     Commit,
-    /// A step under way moves.
+    /// The in-flight step with this index makes progress.
     Step(usize, How),
-    /// A node becomes the leader, with so many of the last leader's entries.
+    /// `Elect(node, kept)`: a node becomes the leader, keeping `kept` of the previous leader's uncommitted
+    /// entries.
     Elect(usize, usize),
-    /// A node that leads no more learns of it.
+    /// A deposed leader learns that it is no longer the leader.
     StepDown(usize),
-    /// The leader takes a running recovery over; whether a majority holds fresh verdicts.
+    /// The leader takes over a running recovery. The flag says whether a majority has fresh verdicts.
     TakeOver(bool),
-    /// The leader hears that the old primary of what is being undone answers.
+    /// The leader learns that the old primary is responding while a recovery is being rolled back.
     PrimaryAnswers,
-    /// A node fences a server by a standing order.
+    /// A node fences the server of a rejoin task.
     FenceByOrder(usize, u64),
-    /// The leader rejoins a server, or sets it aside.
+    /// The leader rejoins or quarantines the server of a rejoin task.
     Rejoin(u64),
-    /// A frozen server thaws, a dead one returns, while nothing else is about to happen.
+    /// A frozen server resumes or a dead one restarts, while nothing else is in progress.
     Revive(usize),
-    /// Time passes: everything bounded is over.
+    /// Enough time passes for every deadline to expire.
     Pause,
-    /// Fault: the same, while something is merely slow.
+    /// Fault: every deadline expires while a step or proposal is still in progress.
     SlowPause,
-    /// Fault: the same in the middle of something.
+    /// Fault: a server resumes or restarts while a step or proposal is in progress.
     ReviveEarly(usize),
-    /// Fault: the leading node dies, and is back with nothing in its hands.
+    /// Fault: the leader crashes and restarts without its in-memory state.
     Crash(usize),
-    /// Fault: the leading node is cut off from the group and does not know it.
+    /// Fault: the leader is partitioned from the group without noticing.
     CutOff(usize),
     /// Fault: a server dies.
     Die(usize),
-    /// Fault: the old primary freezes.
+    /// Fault: the recorded primary freezes.
     Freeze(usize),
-    /// Fault: a client writes in between.
+    /// Fault: a client writes to a writable server.
     Write(usize),
-    /// Fault: the recovery is withdrawn.
+    /// Fault: the recovery is cancelled.
     Cancel,
-    /// Fault: a person acknowledges everything.
+    /// Fault: an operator acknowledges all recoveries.
     Acknowledge,
-    /// Fault: a person switches recoveries off.
+    /// Fault: an operator disables automatic recoveries.
     SwitchOff,
 }
 
 impl Event {
-    /// Whether it uses up one of the scenario's faults.
+    /// Returns whether the event counts against the scenario's fault budget.
     pub fn is_fault(self) -> bool {
         match self {
-            Self::Step(_, how) => How::FAULTS.contains(&how),
+            Self::Step(_, outcome) => How::FAULTS.contains(&outcome),
             Self::SlowPause
             | Self::ReviveEarly(_)
             | Self::Crash(_)
@@ -80,7 +81,7 @@ impl Event {
 }
 
 impl World {
-    /// All that may happen next, in a fixed order.
+    /// Returns all enabled events, in a fixed order.
     pub fn events(&self) -> Vec<Event> {
         let mut events = Vec::new();
         self.log_events(&mut events);
@@ -129,9 +130,9 @@ impl World {
                 events.push(Event::Step(at, How::Ends));
             }
             if self.faults > 0 && flight.place != Place::Landed {
-                let ways = if up { &How::FAULTS[..] } else { &How::FAULTS[..1] };
-                let ways = if frozen || up { ways } else { &[] };
-                events.extend(ways.iter().map(|how| Event::Step(at, *how)));
+                let outcomes = if up { &How::FAULTS[..] } else { &How::FAULTS[..1] };
+                let outcomes = if frozen || up { outcomes } else { &[] };
+                events.extend(outcomes.iter().map(|outcome| Event::Step(at, *outcome)));
             }
         }
     }
@@ -155,12 +156,12 @@ impl World {
         }
     }
 
-    /// Whether its driver undoes, and the old primary answers.
+    /// Returns whether the leader's driver is rolling back while the old primary is up.
     fn hears_answers(&self, leader: usize) -> bool {
-        // Heard again behind the same proposal it says nothing new.
-        let hears = |d: &Driver| !d.inbox.iter().any(|told| told.input == Input::Answers);
+        // A second copy of the input in the queue would add states without adding behaviour.
+        let not_queued = |d: &Driver| !d.inbox.iter().any(|queued| queued.input == Input::Answers);
         let drives =
-            |id: u64| self.nodes[leader].driver.as_ref().is_some_and(|d| d.recovery == id && hears(d));
+            |id: u64| self.nodes[leader].driver.as_ref().is_some_and(|d| d.recovery == id && not_queued(d));
         self.brief().running.is_some_and(|r| r.undoing && drives(r.id) && self.servers[r.old].up())
     }
 
@@ -180,7 +181,7 @@ impl World {
         }
     }
 
-    /// The world after it.
+    /// Returns the world after `event`.
     pub fn after(&self, event: Event) -> World {
         let mut world = self.clone();
         world.faults -= u32::from(event.is_fault());
@@ -201,7 +202,7 @@ impl World {
                 self.start(self.scenario.kind);
             }
             Event::Commit => self.commit(),
-            Event::Step(at, how) => self.move_flight(at, how),
+            Event::Step(at, outcome) => self.move_flight(at, outcome),
             Event::Elect(node, kept) => self.elect(node, kept),
             Event::StepDown(node) => self.step_down(node),
             Event::TakeOver(agreed) => self.take_over(agreed),
@@ -236,19 +237,19 @@ impl World {
         }
     }
 
-    /// A commit that waited is acknowledged once enough receive it.
+    /// Records a primary's writes as acknowledged once enough semi-sync replicas have received them.
     fn note_acknowledged(&mut self) {
         for server in 0..SERVERS {
             let Some(acks) = self.servers[server].acks.filter(|_| self.servers[server].writable()) else {
                 continue;
             };
-            let most = self.servers[server].executed.0[server];
+            let written = self.servers[server].executed.0[server];
             let holds = |replica: &&servers::Server| {
-                replica.source == Some(server) && replica.received.0[server] >= most
+                replica.source == Some(server) && replica.received.0[server] >= written
             };
             if self.servers.iter().filter(holds).count() as u32 >= acks {
                 let own = &mut self.memory.acknowledged.0[server];
-                *own = most.max(*own);
+                *own = written.max(*own);
             }
         }
     }
@@ -262,7 +263,8 @@ impl World {
         self.check_servers();
     }
 
-    /// A healthy end: nothing runs, every order is settled, and the record's primary alone takes writes.
+    /// Returns whether the cluster is healthy: no recovery is running, every remaining rejoin task is
+    /// quarantined, and only the recorded primary is writable.
     pub fn is_well(&self) -> bool {
         let orders = |stage: &OrderStage| matches!(stage, OrderStage::Quarantined { .. });
         let settled = self.state.value.orders.values().all(|order| orders(&order.stage));
@@ -270,23 +272,26 @@ impl World {
         self.settled() && settled && writable == [self.brief().primary]
     }
 
-    /// The event in words.
+    /// Describes an event for a trace. Scenarios also select their setup events by this text.
     pub fn told(&self, event: Event) -> String {
         let node = |node: usize| format!("node {}", Self::node_id(node));
         match event {
-            Event::Step(at, how) => {
+            Event::Step(at, outcome) => {
                 let flight = &self.flights[at];
-                let late = if flight.heard { ", which nobody waits for any more" } else { "" };
+                let late = if flight.heard { ", abandoned by its sender" } else { "" };
                 let by = node(flight.node);
-                let way = match how {
-                    How::Ends => "ends as it should",
-                    How::LandsLate => "lands, or never will",
+                let description = match outcome {
+                    How::Ends => "ends normally",
+                    How::LandsLate => "takes effect late",
                     How::Refused => "is refused",
-                    How::Late => "ends unknown, and may land yet",
-                    How::HeardLate => "lands, and will be heard of later",
-                    How::Twice => "lands, is heard of, and may land again",
+                    How::Late => "ends unknown, and may still take effect",
+                    How::HeardLate => "takes effect, but its result is delayed",
+                    How::Twice => "takes effect, is reported, and may take effect again",
                 };
-                format!("{} by {by} ({:?}, term {}{late}) {way}", flight.step, flight.place, flight.term)
+                format!(
+                    "{} by {by} ({:?}, term {}{late}) {description}",
+                    flight.step, flight.place, flight.term
+                )
             }
             Event::Commit => {
                 format!(
@@ -295,13 +300,19 @@ impl World {
                     node(self.pending[0].node)
                 )
             }
-            Event::Elect(who, kept) => {
-                format!("{} is elected, with {kept} of {} open entries", node(who), self.pending.len())
+            Event::Elect(index, kept) => {
+                format!(
+                    "{} is elected, keeping {kept} of {} uncommitted entries",
+                    node(index),
+                    self.pending.len()
+                )
             }
-            Event::StepDown(who) => format!("{} learns that it leads no more", node(who)),
-            Event::FenceByOrder(who, order) => format!("{} fences by order {order}", node(who)),
-            Event::Crash(who) => format!("{} crashes", node(who)),
-            Event::CutOff(who) => format!("{} is cut off from the group", node(who)),
+            Event::StepDown(index) => format!("{} learns that it is no longer the leader", node(index)),
+            Event::FenceByOrder(index, order) => {
+                format!("{} fences the server of rejoin task {order}", node(index))
+            }
+            Event::Crash(index) => format!("{} crashes", node(index)),
+            Event::CutOff(index) => format!("{} is cut off from the group", node(index)),
             Event::Revive(server) | Event::ReviveEarly(server) => {
                 format!("{} is back ({:?} before)", samples::letter(server), self.servers[server].life)
             }

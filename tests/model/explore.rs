@@ -1,26 +1,28 @@
-//! Breadth first over every world that can be reached: the first path to a broken promise is a shortest one.
+//! Breadth-first search over all reachable worlds, so that the first path found to a violation is a shortest
+//! one.
 
 use std::{collections::HashMap, time::Instant};
 
 use crate::{memo, scenario::Scenario, world::World};
 
-/// What came of it.
+/// The result of exploring one scenario.
 pub struct Explored {
     pub states: usize,
     pub transitions: usize,
-    /// Longest path that was followed.
+    /// The length of the longest path explored.
     pub depth: usize,
-    /// Nothing new is left to be found within the scenario's faults.
+    /// Whether every world reachable within the fault budget was explored.
     pub closed: bool,
-    /// Worlds in which every recovery is over, and those in which all is well.
+    /// The number of worlds in which no recovery is in progress.
     pub settled: usize,
+    /// The number of worlds in which the cluster is also healthy.
     pub well: usize,
     pub took_ms: u64,
-    /// What is wrong, and how it came about.
+    /// The first violation found, and the events that led to it.
     pub wrong: Option<(String, Vec<String>)>,
 }
 
-/// How a world was first reached: from which one, and by which of its events.
+/// How a world was first reached: its parent's id, and the event's index among the parent's events.
 type Parent = (u32, u16);
 
 struct Explorer {
@@ -28,14 +30,14 @@ struct Explorer {
     faults: u32,
     seen: HashMap<u64, u32>,
     parents: Vec<Parent>,
-    /// Events that are no faults, from and to.
+    /// The transitions that are not faults, as `(from, to)`.
     edges: Vec<(u32, u32)>,
     settled: Vec<bool>,
     well: Vec<bool>,
     transitions: usize,
 }
 
-/// Follows every path of `depth` events at most.
+/// Explores every path of at most `depth` events.
 pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Explored {
     let began = Instant::now();
     memo::forget();
@@ -50,9 +52,9 @@ pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Explor
         well: vec![false],
         transitions: 0,
     };
-    let (mut layer, mut deep) = (vec![(0, first)], 0);
+    let (mut layer, mut reached_depth) = (vec![(0, first)], 0);
     let mut wrong = None;
-    while deep < depth && !layer.is_empty() && wrong.is_none() {
+    while reached_depth < depth && !layer.is_empty() && wrong.is_none() {
         let mut next = Vec::new();
         for (from, world) in layer {
             if let Err(found) = explorer.expand(from, &world, &mut next) {
@@ -61,7 +63,7 @@ pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Explor
             }
         }
         layer = next;
-        deep += 1;
+        reached_depth += 1;
     }
     if std::env::var_os("SHOW").is_some() {
         for (id, world) in layer.iter().step_by(layer.len() / 6 + 1) {
@@ -84,7 +86,7 @@ pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Explor
     Explored {
         states: explorer.parents.len(),
         transitions: explorer.transitions,
-        depth: deep,
+        depth: reached_depth,
         closed: open.is_empty(),
         settled: explorer.settled.iter().filter(|is| **is).count(),
         well: explorer.well.iter().filter(|is| **is).count(),
@@ -103,14 +105,14 @@ impl Explorer {
         for (nth, event) in world.events().into_iter().enumerate() {
             let after = world.after(event);
             self.transitions += 1;
-            if let Some(what) = &after.broken {
+            if let Some(message) = &after.broken {
                 let mut path = self.path(from);
                 path.push(world.told(event));
-                return Err((what.clone(), path));
+                return Err((message.clone(), path));
             }
-            let print = after.fingerprint();
+            let fingerprint = after.fingerprint();
             let new = self.parents.len() as u32;
-            let to = *self.seen.entry(print).or_insert(new);
+            let to = *self.seen.entry(fingerprint).or_insert(new);
             if to == new {
                 self.parents.push((from, nth as u16));
                 self.settled.push(after.settled());
@@ -124,19 +126,21 @@ impl Explorer {
         Ok(())
     }
 
-    /// From every world the end of every recovery can be reached without another fault; else the first from which it cannot.
-    /// Worlds that were not followed any further count as such an end.
+    /// Checks liveness: from every world, all recoveries can finish without a further fault. Returns a
+    /// violation for the first world from which they cannot. Worlds at the depth limit (`open`) are assumed
+    /// to be able to finish.
     fn stuck(&self, open: &[u32]) -> Option<(String, Vec<String>)> {
         let mut good = self.settled.clone();
         open.iter().for_each(|id| good[*id as usize] = true);
         let stuck = self.unreached(good)?;
         Some((
-            "P4: stuck: from here no recovery ends any more without another fault".into(),
+            "P4: stuck: from this state the recovery cannot finish without another fault".into(),
             self.path(stuck),
         ))
     }
 
-    /// The first world from which none of `good` can be reached: backwards over the edges until nothing is added.
+    /// Searches backwards from the worlds marked in `good`, and returns the first world that cannot reach any
+    /// of them.
     fn unreached(&self, mut good: Vec<bool>) -> Option<u32> {
         let mut into: Vec<Vec<u32>> = vec![Vec::new(); good.len()];
         self.edges.iter().for_each(|(from, to)| into[*to as usize].push(*from));
@@ -151,22 +155,22 @@ impl Explorer {
         good.iter().position(|is| !is).map(|id| id as u32)
     }
 
-    /// The events that lead to a world, in words, by going there once more.
+    /// Replays the path to a world and returns the description of each event.
     fn path(&self, id: u32) -> Vec<String> {
-        let mut ways = Vec::new();
+        let mut choices = Vec::new();
         let mut at = id;
         while at != 0 {
             let (from, nth) = self.parents[at as usize];
-            ways.push(nth);
+            choices.push(nth);
             at = from;
         }
         let mut world = self.scenario.begin(self.faults);
-        let mut told = Vec::new();
-        for nth in ways.into_iter().rev() {
+        let mut trace = Vec::new();
+        for nth in choices.into_iter().rev() {
             let event = world.events()[usize::from(nth)];
-            told.push(world.told(event));
+            trace.push(world.told(event));
             world = world.after(event);
         }
-        told
+        trace
     }
 }

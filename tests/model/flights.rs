@@ -1,4 +1,4 @@
-//! What becomes of a step under way: it ends as it should, or a fault does something to it.
+//! In-flight steps: how a step is sent to its server and takes effect, and which faults can happen to it.
 
 use quorate::core::{replicated::State, step::Action};
 
@@ -8,20 +8,20 @@ use crate::{
     world::{Flight, NODES, Origin, PAUSE_MS, Place, World},
 };
 
-/// The ways of a step. All but the first two are faults.
+/// What can happen to an in-flight step. All but the first two are faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum How {
-    /// It is sent, lands and is heard of; or whatever is in its way says no.
+    /// The step is sent, takes effect and is reported, unless a normal check refuses it.
     Ends,
-    /// Nobody waits for it any more: it lands after all.
+    /// The step takes effect after its sender has stopped waiting.
     LandsLate,
-    /// The server says no.
+    /// The server returns an error.
     Refused,
-    /// Its node hears nothing; it lands at any later time, or never.
+    /// The sender times out. The step may take effect at any later time, or never.
     Late,
-    /// It lands, and its end is heard later.
+    /// The step takes effect, but its result arrives later.
     HeardLate,
-    /// It lands, is heard of, and may land again.
+    /// The step takes effect and is reported, and may later take effect a second time.
     Twice,
 }
 
@@ -30,10 +30,10 @@ impl How {
 }
 
 impl World {
-    /// Whether its node can do anything about it now.
+    /// Returns whether the in-flight step at index `at` can make progress now.
     pub fn may_move(&self, at: usize) -> bool {
         let flight = &self.flights[at];
-        // One session, lent to one step after the other.
+        // A node has one session per server, and its steps use that session one at a time.
         let before = |(nth, other): (usize, &Flight)| {
             let waits = other.place == Place::Permitted && nth < at;
             let holds = !other.heard && matches!(other.place, Place::Sent | Place::Landed);
@@ -45,24 +45,25 @@ impl World {
         sent || reaches && !busy
     }
 
-    /// Moves it.
-    pub fn move_flight(&mut self, at: usize, how: How) {
+    /// Advances the in-flight step at index `at`.
+    pub fn move_flight(&mut self, at: usize, outcome: How) {
         let flight = self.flights.remove(at);
         if flight.place == Place::Landed {
-            let end = flight.end.expect("it landed");
+            let end = flight.end.expect("a step that took effect has a result");
             return self.report(&flight, end);
         }
         match self.send(flight) {
-            Ok(sent) => self.on_server(sent, how),
+            Ok(sent) => self.on_server(sent, outcome),
             Err((flight, end)) => self.report(&flight, end),
         }
     }
 
-    /// As far as its server: permit, session, delegation; else how it ends.
+    /// Sends a step to its server after checking delegation, permit and session. Returns the refusal if a
+    /// check fails.
     fn send(&mut self, mut flight: Flight) -> Result<Flight, (Flight, Ended)> {
         if flight.place == Place::Asked {
             let Some(asked) = self.receive(&flight) else {
-                return Err((flight, Ended::Refused("it may not")));
+                return Err((flight, Ended::Refused("the delegation is not valid")));
             };
             flight = asked;
         }
@@ -77,8 +78,9 @@ impl World {
         }
         let (node, server) = (flight.node, flight.server);
         match self.servers[server].life {
-            Life::Dead => return Err((flight, Ended::Refused("nothing listens"))),
-            // Its one session is in use by what lies in the server's socket, and nobody logs in there.
+            Life::Dead => return Err((flight, Ended::Refused("connection refused"))),
+            // The node's only session is blocked by an earlier statement, and a frozen server accepts no new
+            // login.
             Life::Frozen
                 if self
                     .flights
@@ -90,7 +92,7 @@ impl World {
             _ => {}
         }
         if self.servers[server].up() && flight.step.action.changes() {
-            // An earlier session of this node is ended before this one changes anything.
+            // The node kills its own earlier session before it changes anything over the new one.
             self.flights
                 .retain(|f| !(f.node == node && f.server == server && f.place == Place::Sent && f.heard));
         }
@@ -98,7 +100,7 @@ impl World {
         Ok(flight)
     }
 
-    /// The node that was asked looks whether it may (`server::peer`), and its time begins.
+    /// Validates a delegated fence on the receiving node, as `daemon::peer` does, and starts its deadline.
     fn receive(&mut self, asked: &Flight) -> Option<Flight> {
         if !delegated(&self.state.value, asked) {
             return None;
@@ -107,20 +109,20 @@ impl World {
         Some(Flight { place: Place::Permitted, expires_ms, ..asked.clone() })
     }
 
-    fn on_server(&mut self, flight: Flight, how: How) {
+    fn on_server(&mut self, flight: Flight, outcome: How) {
         if self.servers[flight.server].life == Life::Frozen {
-            return match how {
+            return match outcome {
                 How::Refused => self.report(&flight, Ended::Refused("no session in time")),
                 _ => self.left_behind(flight),
             };
         }
-        match how {
+        match outcome {
             How::Ends => {
                 let end = self.land(&flight);
                 self.report(&flight, end);
             }
             How::LandsLate => drop(self.land(&flight)),
-            How::Refused => self.report(&flight, Ended::Refused("the server says no")),
+            How::Refused => self.report(&flight, Ended::Refused("the server returned an error")),
             How::Late => self.left_behind(flight),
             How::HeardLate => {
                 let end = Some(self.land(&flight));
@@ -135,14 +137,14 @@ impl World {
         }
     }
 
-    /// It is on its way or lies there, and its node does not wait any longer.
+    /// Reports a step's outcome as unknown, while its statement stays in transit or queued on the server.
     fn left_behind(&mut self, flight: Flight) {
         self.flights.push(Flight { heard: true, place: Place::Sent, ..flight.clone() });
         self.drop_harmless();
         self.report(&flight, Ended::Unknown("no answer"));
     }
 
-    /// What changes nothing that lasts is forgotten once nobody waits for it.
+    /// Forgets abandoned steps that have no lasting effect.
     pub fn drop_harmless(&mut self) {
         self.flights.retain(|f| !f.heard || servers::lasts(&f.step.action));
     }
@@ -151,8 +153,9 @@ impl World {
         self.check_landing(flight);
         match &flight.step.action {
             Action::KillPredecessors => self.clear(flight.node, flight.server, u64::MAX),
-            // Once a term: what a delegate of the same term has sent since is left alone. A stop whose sender is gone is the one
-            // statement, and nobody looks behind it.
+            // Stopping an IO thread first kills stale sessions, but only those of earlier terms, so that
+            // fences delegated in this term survive. If the sender is gone, only the stop statement itself
+            // takes effect.
             Action::StopReceiver { .. } if !flight.heard => {
                 self.clear(flight.node, flight.server, flight.term)
             }
@@ -163,7 +166,8 @@ impl World {
         end
     }
 
-    /// Every other node's session on that server is ended, and seen gone: with it what was permitted in terms before `term`.
+    /// Kills the other nodes' sessions on a server, which cancels their steps that were permitted in terms
+    /// before `term`.
     pub fn clear(&mut self, node: usize, server: usize, term: u64) {
         let (killed, rest): (Vec<Flight>, Vec<Flight>) = std::mem::take(&mut self.flights)
             .into_iter()
@@ -180,8 +184,8 @@ impl World {
         }
     }
 
-    /// Everything that is bounded by time has ended; but a node that is cut off may be frozen too, and what it was
-    /// permitted is held back by its permit alone.
+    /// Advances time past every deadline. A partitioned node may also be stalled, so its unsent steps are
+    /// kept: only the expiry of their permits stops them.
     pub fn pause(&mut self) {
         self.now_ms += PAUSE_MS;
         let kept =
@@ -204,7 +208,7 @@ impl World {
         }
     }
 
-    /// Whether time may pass without anybody being slow: nothing is left that would end by itself at once.
+    /// Returns whether no step can finish right now, so that time can pass without a slowness fault.
     pub fn at_rest(&self) -> bool {
         let moves = |(at, flight): (usize, &Flight)| {
             let stuck = flight.place == Place::Sent && self.servers[flight.server].life == Life::Frozen;
@@ -214,7 +218,7 @@ impl World {
         !self.flights.iter().enumerate().any(moves)
     }
 
-    /// A server's process ends, and with it every session there.
+    /// Kills a server's process, and with it all sessions on that server.
     pub fn die(&mut self, server: usize) {
         self.servers[server].life = Life::Dead;
         self.memory.died = true;
@@ -228,7 +232,8 @@ impl World {
     }
 }
 
-/// `server::peer::stands`, after a read barrier: the recovery that allows the fence still runs under that term.
+/// Mirrors the check of a delegated fence in `daemon::peer`: its recovery is running, is not being rolled
+/// back, and is owned in the same term.
 fn delegated(state: &State, asked: &Flight) -> bool {
     let Origin::Fence { .. } = asked.origin else { return false };
     let recovery = state.recoveries.get(&asked.under);

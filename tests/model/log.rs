@@ -1,5 +1,5 @@
-//! Committing, losing and changing leaders; and what the leader's task does about running recoveries
-//! (`server::leader::recoveries`).
+//! A model of the Raft log (commits, lost entries, elections) and of how the leader starts and takes over
+//! recoveries (`daemon::leader::recoveries`).
 
 use quorate::core::{
     analysis::Class,
@@ -18,18 +18,18 @@ use crate::{
     world::{Pending, Sender, World},
 };
 
-/// A client's name for its wish.
+/// The request id of the operator's request.
 const REQUEST: &str = "r1";
 
 impl World {
-    /// The leader's first proposal is committed.
+    /// Commits the leader's oldest pending proposal.
     pub fn commit(&mut self) {
         let pending = self.pending.remove(0);
         let outcome = self.apply(pending.node, pending.term, &pending.change, pending.request_id);
         self.hear(&pending, &outcome);
     }
 
-    /// Whoever proposed it, and still leads, hears of it.
+    /// Reports a committed proposal to its proposer, if that node is still the leader.
     fn hear(&mut self, pending: &Pending, outcome: &Outcome) {
         if !self.confirms(pending.node) {
             return;
@@ -47,7 +47,8 @@ impl World {
         }
     }
 
-    /// A start of this leader's is committed.
+    /// Starts driving a recovery whose start has just committed, unless it is an automatic failover that
+    /// committed too late.
     fn begin(&mut self, node: usize, id: u64, proposed_ms: u64) {
         let drives = self.nodes[node].driver.as_ref().is_some_and(|driver| driver.recovery == id);
         let state = self.state.clone();
@@ -60,7 +61,7 @@ impl World {
         }
     }
 
-    /// Applies an entry on every node that hears of it.
+    /// Applies an entry on every node that is not partitioned.
     pub fn apply(
         &mut self,
         node: usize,
@@ -81,8 +82,8 @@ impl World {
         applied.outcome.clone()
     }
 
-    /// Another term: of what the old leader had proposed the first `kept` entries are in the new one's log and are committed
-    /// with its first; the rest is lost.
+    /// Starts a new term with `node` as the leader. The first `kept` pending proposals of the previous leader
+    /// commit, and the rest are lost.
     pub fn elect(&mut self, node: usize, kept: usize) {
         let old = std::mem::take(&mut self.pending);
         for pending in old.into_iter().take(kept) {
@@ -94,7 +95,7 @@ impl World {
         self.nodes[node].believes = Some(self.term);
     }
 
-    /// The node learns that its term is over; everything it drove ends.
+    /// Makes a node learn that its term is over, which stops its driver and its rejoins.
     pub fn step_down(&mut self, node: usize) {
         self.stop_driving(node);
         self.stop_rejoining(node);
@@ -103,7 +104,7 @@ impl World {
         self.nodes[node].seen = self.state.clone();
     }
 
-    /// The running recovery that the leader neither drives nor is about to take over.
+    /// Returns the running recovery if the leader is neither driving it nor about to.
     pub fn orphan(&self) -> Option<Running> {
         let leader = self.leader?;
         let starting = |p: &Pending| matches!(p.sender, Sender::Start | Sender::TakeOver { .. });
@@ -112,7 +113,8 @@ impl World {
         (!drives && !self.pending.iter().any(starting)).then_some(recovery)
     }
 
-    /// The leader takes it over; `agreed`: a majority still holds fresh verdicts, where they are asked for.
+    /// Proposes to take over the orphaned recovery. `agreed` says whether a majority still has fresh
+    /// verdicts, in case they are needed.
     pub fn take_over(&mut self, agreed: bool) {
         let Some(recovery) = self.orphan() else { return };
         let (mut evidence, mut cancel) = (Vec::new(), false);
@@ -134,13 +136,13 @@ impl World {
         samples::cluster(&self.state.value).epoch
     }
 
-    /// The leader's own proposal.
+    /// Makes a proposal on behalf of the leader's task.
     fn lead(&mut self, change: Change, request_id: Option<&'static str>, sender: Sender) {
-        let leader = self.leader.expect("looked at by whoever enabled it");
+        let leader = self.leader.expect("the event is only enabled with a leader");
         self.propose(leader, self.term, memo::change(change), request_id, sender);
     }
 
-    /// The leader proposes a recovery of the scenario's kind, or an automatic failover of a dead primary.
+    /// Proposes a recovery: one of the scenario's kind, or an automatic failover of a dead primary.
     pub fn start(&mut self, kind: Kind) {
         let change = Change::StartRecovery(Box::new(self.start_of(kind)));
         self.lead(change, (kind != Kind::Failover).then_some(REQUEST), Sender::Start);
@@ -175,7 +177,8 @@ impl World {
         }
     }
 
-    /// Whether a start of this kind makes sense now: of an automatic one verdicts speak, an operator's is asked for once.
+    /// Returns whether a recovery of this kind can be proposed now. A failover needs an unresponsive primary,
+    /// and an operator makes only one request.
     pub fn may_start(&self, kind: Kind) -> bool {
         let brief = self.brief();
         let starting = self.pending.iter().any(|p| p.sender == Sender::Start);
@@ -189,19 +192,19 @@ impl World {
         self.leader.is_some() && self.starts > 0 && !starting && free && fits
     }
 
-    /// An operator's wish is there and its client asks again.
+    /// Returns whether the client can repeat an operator's request that has already been applied.
     pub fn may_ask_again(&self) -> bool {
         let starting = self.pending.iter().any(|p| p.sender == Sender::Start);
         self.leader.is_some() && self.term > 1 && self.asks > 0 && self.brief().asked && !starting
     }
 
-    /// A person acknowledges everything, or switches recoveries off.
+    /// Applies an operator's command: disabling recoveries, or else acknowledging them all.
     pub fn operator(&mut self, switches_off: bool) {
         let change = match switches_off {
             true => Change::SetRecoveries { cluster: None, enabled: false, why: "model".into() },
             false => Change::Acknowledge { scope: AckScope::All, comment: "model".into() },
         };
-        let leader = self.leader.expect("looked at by whoever enabled it");
+        let leader = self.leader.expect("the event is only enabled with a leader");
         self.apply(leader, self.term, &memo::change(change), None);
     }
 }

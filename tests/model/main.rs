@@ -1,12 +1,15 @@
-//! The life of a recovery, explored exhaustively: the product's machine, log and standing orders in a small world in which
-//! everything that may happen does.
+//! An exhaustive model checker for recoveries. It runs the real promotion state machine and replicated state
+//! in a small model of nodes and servers.
 //!
-//! Two nodes may lead and a third one votes; three servers. What is under way between them is part of the state, so that a
-//! step may land twice, late, after its permit, or never. Faults are limited on each path: a leading node dies or is cut off
-//! without knowing it; a server dies, freezes or thaws; a client writes; a person cancels, acknowledges, switches recoveries
-//! off. Two worlds are the same when their future is: instants count as ages, names of steps as their order (`fingerprint`).
-//! The driver's rules are written a second time in `driver`; that the product's own driver asks the core is held by
-//! `src/server/tests.rs`.
+//! The model has two nodes that can lead, a third that only votes, and three servers. In-flight steps are
+//! part of the state, so a step can take effect twice, late, after its permit has expired, or never.
+//!
+//! Each path has a limited number of faults: the leader crashes or is partitioned; a server dies, freezes or
+//! resumes; a client writes; an operator cancels, acknowledges or disables recoveries.
+//!
+//! Worlds with the same possible futures are merged: `fingerprint` compares times as ages, and step ids by
+//! their order. The module `driver` reimplements the real driver's rules; the daemon's unit tests check the
+//! real driver.
 
 mod args;
 mod driver;
@@ -33,30 +36,31 @@ use self::{
 
 fn main() -> ExitCode {
     match args::parse(std::env::args().skip(1)) {
-        Ok(Some(wish)) => run(&wish),
+        Ok(Some(options)) => run(&options),
         Ok(None) => ExitCode::SUCCESS,
-        Err(what) => {
-            eprintln!("{what}\n{}", args::USAGE);
+        Err(error) => {
+            eprintln!("{error}\n{}", args::USAGE);
             ExitCode::from(2)
         }
     }
 }
 
-fn run(wish: &Wish) -> ExitCode {
+fn run(options: &Wish) -> ExitCode {
     fingerprint::check();
-    let (mut states, mut transitions, mut wrong) = (0, 0, 0);
-    let chosen =
-        scenario::ALL.iter().filter(|s| wish.only.as_ref().is_none_or(|only| s.name.contains(only.as_str())));
+    let (mut states, mut transitions, mut violations) = (0, 0, 0);
+    let chosen = scenario::ALL
+        .iter()
+        .filter(|s| options.only.as_ref().is_none_or(|only| s.name.contains(only.as_str())));
     for scenario in chosen {
-        let faults = wish.faults.unwrap_or(scenario.faults);
-        let explored = explore(scenario, faults, wish.depth.unwrap_or(scenario.depth));
+        let faults = options.faults.unwrap_or(scenario.faults);
+        let explored = explore(scenario, faults, options.depth.unwrap_or(scenario.depth));
         tell(scenario, faults, &explored);
         states += explored.states;
         transitions += explored.transitions;
-        wrong += usize::from(explored.wrong.is_some());
+        violations += usize::from(explored.wrong.is_some());
     }
-    println!("model: {states} states, {transitions} transitions, {wrong} broken");
-    ExitCode::from(u8::from(wrong > 0 || states == 0))
+    println!("model: {states} states, {transitions} transitions, {violations} broken");
+    ExitCode::from(u8::from(violations > 0 || states == 0))
 }
 
 fn tell(scenario: &Scenario, faults: u32, explored: &Explored) {
@@ -68,8 +72,8 @@ fn tell(scenario: &Scenario, faults: u32, explored: &Explored) {
     );
     let (machines, replicated, moves) = memo::sizes();
     println!("  {machines} machines, {replicated} replicated states, {moves} moves");
-    if let Some((what, path)) = &explored.wrong {
-        println!("  {what}, after {} events:", path.len());
+    if let Some((message, path)) = &explored.wrong {
+        println!("  {message}, after {} events:", path.len());
         path.iter().enumerate().for_each(|(at, event)| println!("  {:>3}. {event}", at + 1));
     }
 }

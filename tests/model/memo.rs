@@ -1,5 +1,6 @@
-//! What the product's own functions made of the same values before. Worlds differ mostly in where steps and servers are;
-//! machines and replicated states are few, and the same everywhere: each is made once, and each move of one as well.
+//! Memoizes calls into Quorate's code. Worlds differ mostly in their steps and servers, and share a small
+//! number of state machines and replicated states. Each of those, and each of their transitions, is computed
+//! once.
 
 use std::{
     cell::{Cell, RefCell},
@@ -23,7 +24,7 @@ use crate::{
     world::World,
 };
 
-/// A value of the product, with a number of its own and its fingerprint, which is made once per instant.
+/// An interned value, with a unique number and a fingerprint that is cached for one model time.
 #[derive(Debug)]
 pub struct Kept<T> {
     pub value: T,
@@ -31,7 +32,7 @@ pub struct Kept<T> {
     print: Cell<(u64, u64)>,
 }
 
-/// What happens to a machine, told shortly.
+/// A compact, hashable form of the state machine's `Event`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Input {
     Begin { resumed: bool },
@@ -43,7 +44,7 @@ pub enum Input {
     Tick,
 }
 
-/// What a machine wants done.
+/// An effect that the state machine asks its driver to carry out.
 #[derive(Debug)]
 pub enum Wanted {
     Run { id: StepId, step: Rc<Step>, mark: u64, deadline_ms: u64 },
@@ -52,50 +53,53 @@ pub enum Wanted {
     Over,
 }
 
-/// A machine's move.
+/// The result of one transition of the state machine.
 #[derive(Debug)]
 pub struct Moved {
     pub machine: Rc<Kept<Machine>>,
     pub wanted: Vec<Wanted>,
 }
 
-/// An entry's effect.
+/// The result of applying a log entry.
 #[derive(Debug)]
 pub struct Applied {
     pub state: Rc<Kept<State>>,
     pub outcome: Outcome,
-    /// A promise of the log alone that it broke.
+    /// The violation, if the entry broke an invariant of the replicated state.
     pub broken: Option<String>,
 }
 
-/// What the model asks of a state all the time.
+/// The parts of a replicated state that the model reads most often.
 #[derive(Debug, Clone, Default)]
 pub struct Brief {
     pub primary: usize,
     pub running: Option<Running>,
-    /// Standing orders: id and server.
+    /// The rejoin tasks, as `(id, server)`.
     pub orders: Vec<(u64, usize)>,
     pub blocked: bool,
     pub enabled: bool,
-    /// A client's wish was applied.
+    /// Whether an operator's request has been applied.
     pub asked: bool,
 }
 
-/// The running recovery in short.
+/// A summary of the running recovery.
 #[derive(Debug, Clone, Copy)]
 pub struct Running {
     pub id: u64,
     pub kind: Kind,
     pub phase: Phase,
     pub undoing: bool,
+    /// Whether this is an automatic failover that has not touched a server yet, so that a takeover needs
+    /// fresh verdicts.
     pub unproven: bool,
     pub old: usize,
 }
 
 type Table<K, V> = HashMap<K, Rc<V>>;
-/// Machine, state, what happened, what was known, node, time.
+/// The machine's number, the state's number, the input, the old primary's known GTID set, the node and the
+/// time.
 type MoveKey = (u32, u32, Input, Held, usize, u64);
-/// State, command, node, term, whether it is a client's, time.
+/// The state's number, the change's number, the node, the term, whether there is a request id, and the time.
 type EntryKey = (u32, u32, usize, u64, bool, u64);
 
 #[derive(Default)]
@@ -114,7 +118,7 @@ thread_local! {
 }
 
 impl<T: Debug> Kept<T> {
-    /// Its fingerprint at an instant.
+    /// Returns the value's fingerprint at `now_ms`, computing it with `make` if it is not cached.
     pub fn print(&self, now_ms: u64, make: impl FnOnce(&T) -> u64) -> u64 {
         match self.print.get() {
             (at, print) if at == now_ms => print,
@@ -141,12 +145,12 @@ fn keep<K: Hash + Eq, T>(
     table.entry(key).or_insert_with(fresh).clone()
 }
 
-/// How many machines, states and moves of machines there were.
+/// Returns the numbers of distinct machines, replicated states and machine transitions.
 pub fn sizes() -> (usize, usize, usize) {
     MEMO.with_borrow(|memo| (memo.machines.len(), memo.states.len(), memo.moves.len()))
 }
 
-/// Forgets everything: another exploration begins.
+/// Clears the cache before another exploration.
 pub fn forget() {
     MEMO.with_borrow_mut(|memo| *memo = Memo { next: memo.next, ..Memo::default() });
 }
@@ -170,7 +174,7 @@ pub fn change(change: Change) -> Rc<Kept<Change>> {
     MEMO.with_borrow_mut(|memo| keep(&mut memo.changes, &mut memo.next, print, (0, print), change))
 }
 
-/// The state in short.
+/// Returns the cached summary of a state.
 pub fn brief(state: &Kept<State>) -> Rc<Brief> {
     let found = MEMO.with_borrow(|memo| memo.briefs.get(&state.number).cloned());
     found.unwrap_or_else(|| {
@@ -180,7 +184,7 @@ pub fn brief(state: &Kept<State>) -> Rc<Brief> {
     })
 }
 
-/// `Machine::advance`.
+/// Calls `Machine::advance`, memoized.
 pub fn advance(
     machine: &Kept<Machine>,
     state: &Kept<State>,
@@ -245,7 +249,7 @@ impl Input {
     }
 }
 
-/// `State::apply` of the log's entry `index`.
+/// Calls `State::apply` for the log entry at `index`, memoized.
 pub fn apply(
     index: u64,
     state: &Kept<State>,
@@ -294,7 +298,7 @@ impl Brief {
             old: samples::number(&r.old_primary.server),
         });
         Self {
-            primary: samples::number(cluster.primary.as_ref().expect("it always has one")),
+            primary: samples::number(cluster.primary.as_ref().expect("the cluster always has a primary")),
             running,
             orders: state.orders.values().map(|o| (o.id, samples::number(&o.target.server))).collect(),
             blocked: state.blocks.values().any(|block| block.lifted.is_none()),

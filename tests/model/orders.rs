@@ -1,5 +1,5 @@
-//! Standing orders: every node fences a replaced server that it hears (`server::fencer`), the leader points it at the
-//! primary or sets it aside (`core::reconcile`).
+//! Rejoin tasks: any node that reaches a replaced primary fences it (`daemon::fencer`), and the leader then
+//! makes it a replica of the new primary or quarantines it (`core::reconcile`).
 
 use std::rc::Rc;
 
@@ -16,14 +16,16 @@ use crate::{
     world::{Flight, Origin, Place, World},
 };
 
-/// Bound of an attempt to fence, and of a step of a rejoin.
+/// The deadline of one attempt to fence.
 const ATTEMPT_MS: u64 = 5_000;
+/// The deadline of a rejoin step.
 const POINT_MS: u64 = 15_000;
 
 impl World {
-    /// Orders by which this node would fence a server now.
+    /// Returns the ids of the rejoin tasks whose server this node would fence now.
     pub fn to_fence(&self, node: usize) -> Vec<u64> {
-        // Any node that hears it does the same: one that does not lead, whose sessions the leader may have to end.
+        // All nodes behave alike, so only a follower fences here. That is the harder case, because the leader
+        // may have to kill its sessions.
         let reaches = !self.nodes[node].cut_off && self.leader.is_some_and(|leader| leader != node);
         let busy = self.flights.iter().any(|f| matches!(f.origin, Origin::Order { .. }) && !f.heard);
         if !reaches || busy || self.brief().orders.is_empty() {
@@ -71,7 +73,7 @@ impl World {
         });
     }
 
-    /// Its end is recorded, where it is news.
+    /// Records a successful fence, if the task was still waiting for one.
     pub fn order_fenced(&mut self, id: u64, waiting: bool, end: Ended) {
         if end.is_done() && waiting {
             self.advance_order(id, OrderStage::Fenced);
@@ -85,7 +87,7 @@ impl World {
         }
     }
 
-    /// Orders that the leader would work on now.
+    /// Returns the ids of the rejoin tasks that the leader would work on now.
     pub fn to_rejoin(&self) -> Vec<u64> {
         let brief = self.brief();
         let busy = self.flights.iter().any(|f| matches!(f.origin, Origin::Rejoin { .. }) && !f.heard);
@@ -102,9 +104,10 @@ impl World {
         self.state.value.orders.values().filter(due).map(|order| order.id).collect()
     }
 
-    /// The sessions of other nodes are seen gone, both sets are read and compared, and the verdict is recorded.
+    /// Kills stale sessions on the server and compares its GTID set with the primary's. Then quarantines it
+    /// or starts to rejoin it.
     pub fn rejoin(&mut self, id: u64) {
-        let leader = self.leader.expect("looked at by whoever enabled it");
+        let leader = self.leader.expect("the event is only enabled with a leader");
         let order = self.state.value.orders[&id].clone();
         let (server, primary) = (samples::number(&order.target.server), self.brief().primary);
         self.flights
@@ -142,7 +145,7 @@ impl World {
         }
     }
 
-    /// This node leads no more: its rejoins are dropped.
+    /// Abandons the rejoin steps of a node that is no longer the leader.
     pub fn stop_rejoining(&mut self, node: usize) {
         self.flights.retain_mut(|flight| {
             if flight.node == node && matches!(flight.origin, Origin::Rejoin { .. }) {
@@ -155,18 +158,18 @@ impl World {
         });
     }
 
-    /// A node's process ends: what it had not sent is gone, what it had sent may still land.
+    /// Kills a node's process. Its unsent steps are lost; those already sent may still take effect.
     pub fn crash(&mut self, node: usize) {
         self.stop_driving(node);
         self.stop_rejoining(node);
-        let (of_it, rest): (Vec<Flight>, Vec<Flight>) = std::mem::take(&mut self.flights)
+        let (own, rest): (Vec<Flight>, Vec<Flight>) = std::mem::take(&mut self.flights)
             .into_iter()
             .partition(|f| f.node == node && f.place != Place::Asked);
         self.flights = rest;
-        let sent = of_it.iter().filter(|f| f.place == Place::Sent);
+        let sent = own.iter().filter(|f| f.place == Place::Sent);
         self.flights.extend(sent.map(|f| Flight { heard: true, ..f.clone() }));
-        for flight in of_it {
-            // Who asked this node for a fence gets no answer.
+        for flight in own {
+            // A node that delegated a fence to this one gets no response.
             self.report(&flight, Ended::Unknown("the node ended"));
         }
         self.drop_harmless();
