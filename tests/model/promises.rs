@@ -1,5 +1,6 @@
-//! The promises, asked at the moments at which they could be broken: a permit is given, an entry is applied, a statement
-//! lands, a server's switches change.
+//! The invariants. Each is checked when it could be violated: when a step is permitted, a log entry is
+//! applied, a statement takes effect, or a server becomes writable. The P numbers are the promises in
+//! `docs/ARCHITECTURE.md`.
 
 use std::collections::BTreeSet;
 
@@ -19,11 +20,11 @@ impl World {
         self.state.value.recoveries.get(&id)
     }
 
-    /// P1, P4: a step is permitted by a recovery that runs, and only to its owner.
+    /// Checks that a step is only permitted under a running recovery, and only to its owner (P1, P4).
     pub fn check_permit(&mut self, node: usize, id: u64, term: u64, step: &Step) {
         let owner = (Self::node_id(node), term);
         let Some(recovery) = self.recovery(id).filter(|r| r.running()) else {
-            return self.breaks(format!("P1: {step} is permitted under recovery {id}, which does not run"));
+            return self.breaks(format!("P1: {step} is permitted under recovery {id}, which is not running"));
         };
         if recovery.owner != owner {
             let is = recovery.owner;
@@ -34,7 +35,7 @@ impl World {
         }
     }
 
-    /// After an entry that took effect: what it says of the servers.
+    /// Checks a successfully applied entry against the actual state of the servers.
     pub fn check_applied(&mut self, state: &State, change: &Change, outcome: &Outcome) {
         if !matches!(outcome, Outcome::Done { .. }) {
             return;
@@ -50,14 +51,14 @@ impl World {
         }
     }
 
-    /// P5: every receiver's stop was tried before a failover is decided.
+    /// Checks that the failover tried to stop every replica's IO thread before it chose a candidate (P5).
     fn check_decided(&mut self, state: &State, id: u64) {
         let Some(recovery) = state.recoveries.get(&id).filter(|r| r.kind != Kind::Switchover) else { return };
         let tried = |server: usize| self.memory.stop_tried.0 == id && self.memory.stop_tried.1[server];
         let mut revoked = recovery.revoked.iter().map(|r| samples::number(&r.target.server));
         if let Some(server) = revoked.find(|server| !tried(*server)) {
             self.breaks(format!(
-                "P5: recovery {id} is decided and {} was never revoked",
+                "P5: recovery {id} chose a candidate without trying to stop the IO thread of {}",
                 samples::letter(server)
             ));
         }
@@ -73,16 +74,17 @@ impl World {
         }
     }
 
-    /// P4, P7: what was cancelled is undone, and no fence may come after; what failed has a reason.
+    /// Checks that a cancelled recovery is fully rolled back, and that a recovery only fails if a server went
+    /// down (P4, P7).
     fn check_finished(&mut self, state: &State, id: u64, ending: Ending, reason: &str) {
         let recovery = &state.recoveries[&id];
         match ending {
             Ending::Succeeded => {}
             Ending::Failed => {
                 let candidate = recovery.decision.as_ref().map(|d| samples::number(&d.candidate.server));
-                let well = candidate.is_some_and(|c| self.servers[c].up()) && !self.memory.died;
-                if well {
-                    self.breaks(format!("P4: recovery {id} failed with every server well: {}", reason));
+                let all_up = candidate.is_some_and(|c| self.servers[c].up()) && !self.memory.died;
+                if all_up {
+                    self.breaks(format!("P4: recovery {id} failed although no server went down: {}", reason));
                 }
             }
             Ending::Cancelled => self.check_undone(recovery, reason),
@@ -94,7 +96,7 @@ impl World {
         let server = self.servers[old];
         if server.life != Life::Dead && server.read_only {
             self.breaks(format!(
-                "P4: recovery {} is cancelled and its old primary stands fenced",
+                "P4: recovery {} is cancelled, but its old primary is still fenced",
                 recovery.id
             ));
         }
@@ -106,27 +108,32 @@ impl World {
                 && (f.place == Place::Sent || f.place == Place::Permitted && f.permitted(self.now_ms))
         };
         if server.life != Life::Dead && self.flights.iter().any(may_fence) {
-            self.breaks(format!("P4: recovery {} is cancelled while a fence may still land", recovery.id));
+            self.breaks(format!(
+                "P4: recovery {} is cancelled while a fence may still take effect",
+                recovery.id
+            ));
         }
         for revoked in &recovery.revoked {
             let at = samples::number(&revoked.target.server);
             let named = reason.contains(&revoked.target.address.to_string());
-            let back = self.servers[at].receives && self.servers[at].source == Some(old);
-            if self.servers[at].up() && !back && !named {
-                let who = samples::letter(at);
+            let restored = self.servers[at].receives && self.servers[at].source == Some(old);
+            if self.servers[at].up() && !restored && !named {
+                let name = samples::letter(at);
                 self.breaks(format!(
-                    "P7: recovery {} is cancelled, {who} does not follow again, and nobody says so: {}",
+                    "P7: recovery {} is cancelled, but replication on {name} was not restored and the \
+                     reason does not mention it: {}",
                     recovery.id, reason
                 ));
             }
         }
     }
 
-    /// Before a statement takes effect.
+    /// Checks that a statement is allowed to take effect now.
     pub fn check_landing(&mut self, flight: &Flight) {
         if flight.cleared {
             return self.breaks(format!(
-                "P5: {} of node {} (term {}) lands after another node saw its sessions gone from there",
+                "P5: {} of node {} (term {}) takes effect after another node verified that its \
+                 sessions were gone",
                 flight.step,
                 Self::node_id(flight.node),
                 flight.term
@@ -144,7 +151,8 @@ impl World {
         }
     }
 
-    /// Nothing of what was undone comes back. A recovery that was superseded has left its fence to the next one.
+    /// Checks that no late statement redoes what was rolled back. A late fence is allowed if the recovery was
+    /// superseded, because its successor inherits the fence.
     fn check_after_cancel(&mut self, flight: &Flight, recovery: &Recovery) {
         let superseded = self.state.value.recoveries.values().any(|r| r.supersedes == Some(recovery.id));
         let old = samples::number(&recovery.old_primary.server);
@@ -155,34 +163,40 @@ impl World {
             _ => false,
         };
         if forward {
-            self.breaks(format!("P4: {} lands after recovery {} was cancelled", flight.step, recovery.id));
+            self.breaks(format!(
+                "P4: {} takes effect after recovery {} was cancelled",
+                flight.step, recovery.id
+            ));
         }
     }
 
-    /// P5, P6: the candidate of the decision, past the point of no return, with all it must hold; the fence was tried, and
-    /// nobody can acknowledge to the old primary any more.
+    /// Checks that a server may be made writable (P5, P6). It must be the chosen candidate and have every
+    /// required transaction, the recovery must be past its point of no return and have tried the fence, and
+    /// the old primary must be unable to get semi-sync acknowledgements.
     fn check_writable(&mut self, server: usize, recovery: &Recovery) {
-        let who = samples::letter(server);
+        let name = samples::letter(server);
         let Some(decision) = &recovery.decision else {
-            return self.breaks(format!("P5: {who} writable before a decision"));
+            return self.breaks(format!("P5: {name} is made writable before a candidate was chosen"));
         };
         let old = samples::number(&recovery.old_primary.server);
         let running = recovery.running();
         if samples::number(&decision.candidate.server) != server {
-            return self
-                .breaks(format!("P5: {who} writable, and the candidate is {}", decision.candidate.address));
+            return self.breaks(format!(
+                "P5: {name} is made writable, but the candidate is {}",
+                decision.candidate.address
+            ));
         }
         if running && recovery.phase < Phase::Intent {
-            self.breaks(format!("P5: {who} writable in phase {:?}", recovery.phase));
+            self.breaks(format!("P5: {name} is made writable in phase {:?}", recovery.phase));
         }
         if !samples::holds(self.servers[server].executed, &decision.must_hold) {
-            self.breaks(format!("P5: {who} writable before it was drained"));
+            self.breaks(format!("P5: {name} is made writable before it has caught up"));
         }
         if self.memory.fence_tried != recovery.id {
-            self.breaks(format!("P5: {who} writable, and the old primary's fence was never tried"));
+            self.breaks(format!("P5: {name} is made writable without an attempt to fence the old primary"));
         }
         if recovery.kind == Kind::Switchover && self.servers[old].writable() {
-            self.breaks(format!("P5: {who} writable while {} takes writes", samples::letter(old)));
+            self.breaks(format!("P5: {name} is made writable while {} is writable", samples::letter(old)));
         }
         let of_owner = (self.memory.stopped.0, self.memory.stopped.1) == (recovery.id, recovery.owner.1);
         let stopped = |at: &usize| of_owner && self.memory.stopped.2[*at];
@@ -194,7 +208,7 @@ impl World {
             && let Some(at) = (0..SERVERS).find(|at| stopped(at) && follows(at))
         {
             return self.breaks(format!(
-                "P5: {who} writable while {} receives from the old primary again",
+                "P5: {name} is made writable while {} replicates from the old primary again",
                 samples::letter(at)
             ));
         }
@@ -202,22 +216,26 @@ impl World {
             && recovery.kind != Kind::Switchover
             && servers::ackers(&self.servers, old) >= *acks
         {
-            self.breaks(format!("P6: {who} writable while the old primary can get {acks} acknowledgements"));
+            self.breaks(format!(
+                "P6: {name} is made writable while the old primary can get {acks} acknowledgements"
+            ));
         }
         let held = self.servers[server].executed.merge(self.servers[server].received);
         if recovery.semi_sync.is_some() && !held.contains(self.memory.acknowledged) {
-            self.breaks(format!("P6: {who} writable, and acknowledged writes are missing there"));
+            self.breaks(format!("P6: {name} is made writable, but lacks acknowledged writes"));
         }
     }
 
-    /// I11: who takes writes is the record's primary, the candidate past the point of no return, or under a standing order.
+    /// Checks that every writable server is the recorded primary, a candidate past the point of no return, or
+    /// due to be fenced by a rejoin task.
     pub fn check_servers(&mut self) {
         let (brief, servers) = (self.brief(), self.servers);
         for server in (0..SERVERS).filter(|server| servers[*server].writable() && *server != brief.primary) {
             let ordered = brief.orders.iter().any(|(_, of)| *of == server);
             if !ordered && !self.is_candidate(server) {
                 self.breaks(format!(
-                    "I11: {} takes writes, and nothing says that it may",
+                    "I11: {} is writable, but is not the primary or the candidate, and has no \
+                     pending fence",
                     samples::letter(server)
                 ));
             }
@@ -233,7 +251,8 @@ impl World {
     }
 }
 
-/// What an entry may do to the log's own state; `ended`: recoveries whose end was audited.
+/// Checks the invariants that involve only the replicated state. `ended` lists the recoveries whose end this
+/// entry added to the audit log.
 pub fn of_the_log(
     before: &State,
     after: &State,
@@ -252,7 +271,8 @@ pub fn of_the_log(
     }
 }
 
-/// P2, P3: verdicts of a majority, no block, recoveries switched on.
+/// Checks that an automatic failover has a majority's verdicts, and that recoveries are enabled and not
+/// blocked (P2, P3).
 fn allowed(before: &State, start: &StartRecovery) -> Result<(), String> {
     if start.kind != Kind::Failover {
         return Ok(());
@@ -260,14 +280,14 @@ fn allowed(before: &State, start: &StartRecovery) -> Result<(), String> {
     let nodes: BTreeSet<u64> = start.evidence.iter().map(|t| t.verdict.node).collect();
     let blocked = before.blocks.values().any(|block| block.lifted.is_none());
     match (nodes.len() < 2, blocked, before.recoveries_switch.enabled) {
-        (true, _, _) => Err("P2: a start without verdicts of a majority".into()),
-        (_, true, _) => Err("P3: a start while a block stands".into()),
-        (_, _, false) => Err("I7: a start while recoveries are switched off".into()),
+        (true, _, _) => Err("P2: a failover started without verdicts from a majority".into()),
+        (_, true, _) => Err("P3: a failover started while the cluster was blocked".into()),
+        (_, _, false) => Err("I7: a failover started while recoveries were disabled".into()),
         _ => Ok(()),
     }
 }
 
-/// P4: an end is for good, and is audited once.
+/// Checks that a recovery's result is final and is audited exactly once (P4).
 fn ends_once(before: &State, after: &State, audited: &[u64]) -> Result<(), String> {
     for (id, recovery) in &after.recoveries {
         let was = before.recoveries.get(id).and_then(|r| r.ending);
@@ -275,25 +295,27 @@ fn ends_once(before: &State, after: &State, audited: &[u64]) -> Result<(), Strin
         if was.is_some() && was != recovery.ending {
             return Err(format!("P4: recovery {id} ended {was:?}, and then {:?}", recovery.ending));
         }
-        let told = audited.iter().filter(|of| *of == id).count();
-        if told != ended {
-            return Err(format!("P4: the end of recovery {id} is audited {told} times"));
+        let count = audited.iter().filter(|of| *of == id).count();
+        if count != ended {
+            return Err(format!("P4: the end of recovery {id} is audited {count} times"));
         }
     }
     Ok(())
 }
 
-/// P3: one slot, held by whoever runs.
+/// Checks that at most one recovery runs, and that it holds the recovery lock (P3).
 fn one_slot(state: &State) -> Result<(), String> {
     let running: Vec<u64> = state.recoveries.values().filter(|r| r.running()).map(|r| r.id).collect();
     let slot = samples::cluster(state).slot;
     match running.len() <= 1 && running.first().copied() == slot {
         true => Ok(()),
-        false => Err(format!("P3: recoveries {running:?} run, and the slot is held by {slot:?}")),
+        false => {
+            Err(format!("P3: recoveries {running:?} are running, but the recovery lock is held by {slot:?}"))
+        }
     }
 }
 
-/// P7: a refused command leaves nothing behind but the passing of time and the memory of a request.
+/// Checks that a refused command changes no cluster, recovery, rejoin task or block (P7).
 fn refusal_changes_nothing(before: &State, after: &State, outcome: &Outcome) -> Result<(), String> {
     let same = before.clusters == after.clusters
         && before.recoveries == after.recoveries

@@ -1,4 +1,4 @@
-//! Values of the product for the model's three servers and its nodes.
+//! Converts the model's servers and nodes to Quorate's types.
 
 use std::collections::BTreeSet;
 
@@ -21,19 +21,20 @@ use quorate::{
 
 use crate::servers::{Held, SERVERS, Server};
 
-/// Nodes that vote. The third one never leads, and is asked for nothing: what it could do the second one does.
+/// The number of voters. The third never leads or fences, because it could do nothing that the second does
+/// not.
 const VOTERS: u64 = 3;
 
 pub fn cluster_id() -> ClusterId {
     ClusterId("c".into())
 }
 
-/// The one cluster of a state.
+/// Returns the state's only cluster.
 pub fn cluster(state: &State) -> &Cluster {
-    state.clusters.values().next().expect("it has one")
+    state.clusters.values().next().expect("the state has a cluster")
 }
 
-/// What the model calls a server.
+/// Returns a server's name in traces.
 pub fn letter(server: usize) -> &'static str {
     ["P", "A", "B"][server]
 }
@@ -42,18 +43,18 @@ pub fn id(server: usize) -> ServerId {
     ServerId(format!("00000000-0000-0000-0000-00000000000{server}"))
 }
 
-/// Which of them has that name.
+/// Returns the index of the server with this id.
 pub fn number(id: &ServerId) -> usize {
-    id.0.bytes().last().map(|last| usize::from(last - b'0')).expect("a name ends with its number")
+    id.0.bytes().last().map(|last| usize::from(last - b'0')).expect("a server id ends with its index")
 }
 
 pub fn address(server: usize) -> Address {
     Address::new(letter(server), 3306)
 }
 
-/// Whose address it is.
+/// Returns the index of the server at this address.
 pub fn dialled(at: &Address) -> usize {
-    (0..SERVERS).find(|server| &address(*server) == at).expect("one of the three")
+    (0..SERVERS).find(|server| &address(*server) == at).expect("the address is one of the model's")
 }
 
 fn identity(server: usize) -> Identity {
@@ -79,7 +80,7 @@ fn member(server: usize) -> Member {
     }
 }
 
-/// The set as the product knows it.
+/// Converts transaction counts to a GTID set.
 pub fn set(held: Held) -> GtidSet {
     let parts: Vec<String> = (0..SERVERS)
         .filter(|server| held.0[*server] > 0)
@@ -88,12 +89,13 @@ pub fn set(held: Held) -> GtidSet {
     GtidSet::parse(Flavor::MySql, &parts.join(",")).expect("a set")
 }
 
-/// Whether `held` is all of `goal`.
+/// Returns whether `held` includes every transaction of `goal`.
 pub fn holds(held: Held, goal: &GtidSet) -> bool {
     set(held).contains(goal)
 }
 
-/// What the nodes remember: the servers live since before the first event, and none of them is started anew.
+/// Returns the nodes' GTID watermarks, which say that no server has restarted since it was last seen caught
+/// up.
 pub fn caught_up() -> Marks {
     let mark = Remembered { held: GtidSet::empty(Flavor::MySql), caught_up: BTreeSet::from([1]) };
     (0..SERVERS).map(|server| (id(server), mark.clone())).collect()
@@ -154,7 +156,7 @@ fn channel(now: &Server) -> Channel {
     }
 }
 
-/// What node `node` says of a primary that it does not reach.
+/// Returns a node's verdict that the primary is dead.
 pub fn dead(node: u64, epoch: u64, primary: usize) -> DatedVerdict {
     let replicas = (0..SERVERS).filter(|server| *server != primary);
     let evidence = Evidence {
@@ -179,7 +181,7 @@ pub fn dead(node: u64, epoch: u64, primary: usize) -> DatedVerdict {
     }
 }
 
-/// The replicated state of a healthy cluster whose primary is P.
+/// Returns the replicated state of a healthy cluster whose primary is P.
 pub fn state(policy: Policy, durability: Durability) -> State {
     let cluster = Cluster {
         primary: Some(id(0)),
@@ -195,7 +197,8 @@ pub fn state(policy: Policy, durability: Durability) -> State {
     }
 }
 
-/// Bounds that are longer than any pause in the model are over at its next one; a block never ends by itself.
+/// Returns a policy whose deadlines all expire within one `Pause` event, but whose block after a recovery
+/// never expires.
 pub fn policy() -> Policy {
     Policy {
         drain_deadline_ms: 10_000,

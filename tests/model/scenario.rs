@@ -1,4 +1,4 @@
-//! The worlds that are explored: what has happened when the model begins, and how far it is followed.
+//! The scenarios: the initial world of each exploration, and its limits.
 
 use std::rc::Rc;
 
@@ -13,27 +13,29 @@ use crate::{
     world::{BASE_MS, Memory, NODES, Node, World},
 };
 
-/// A beginning.
+/// An initial world and the limits for exploring it.
 #[derive(Debug)]
 pub struct Scenario {
     pub name: &'static str,
-    /// What is started.
+    /// The kind of recovery to start.
     pub kind: Kind,
-    /// What has become of P.
+    /// The initial state of the primary, P.
     pub primary: Life,
-    /// Acknowledgements a commit waits for.
+    /// The number of acknowledgements that a commit waits for, if semi-sync is on.
     pub semi_sync: Option<u32>,
-    /// Nodes that are asked to fence: the first, or both.
+    /// The number of nodes that attempt the fence (1 or 2).
     pub fencers: usize,
-    /// What P wrote and nobody received.
+    /// The number of transactions on P that no replica has received.
     pub tail: u8,
     pub drain: DrainPolicy,
-    /// Faults on one path; recoveries started on one path.
+    /// The maximum number of faults on one path.
     pub faults: u32,
+    /// The maximum number of recoveries started on one path.
     pub starts: u32,
-    /// Events on one path, in the bounded run.
+    /// The default maximum number of events on one path.
     pub depth: usize,
-    /// What happens first, each by words of the event; its faults are not counted.
+    /// Events to apply before the exploration, each selected by part of its description. They do not use up
+    /// the fault budget.
     pub story: &'static [&'static str],
 }
 
@@ -87,16 +89,16 @@ pub const ALL: &[Scenario] = &[
     },
 ];
 
-/// Written before the model begins.
+/// The number of transactions that P has replicated before the model starts.
 const WRITTEN: u8 = 3;
 
 impl Scenario {
-    /// The world in which the exploration begins.
+    /// Returns the world in which the exploration starts.
     pub fn begin(&'static self, faults: u32) -> World {
         let mut world = self.first(self.story.len() as u32);
-        for words in self.story {
-            let event = world.events().into_iter().find(|event| world.told(*event).contains(words));
-            let event = event.unwrap_or_else(|| panic!("{}: nothing is like {words:?}", self.name));
+        for text in self.story {
+            let event = world.events().into_iter().find(|event| world.told(*event).contains(text));
+            let event = event.unwrap_or_else(|| panic!("{}: no enabled event matches {text:?}", self.name));
             world = world.after(event);
             assert!(world.broken.is_none(), "{}: {:?}", self.name, world.broken);
         }
@@ -138,7 +140,9 @@ impl Scenario {
         }
     }
 
-    /// A has received everything and not applied it; B is one behind in what it received.
+    /// Returns the initial servers. A has received everything but has one transaction left to apply. B has
+    /// applied all it received, which is one transaction less, except in the switchover and next-candidate
+    /// scenarios.
     fn servers(&self) -> [Server; SERVERS] {
         let replica = Server {
             life: Life::Up,

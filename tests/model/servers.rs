@@ -1,13 +1,14 @@
-//! Three servers as far as a recovery's life depends on them: who holds what, who follows whom, who takes writes.
+//! A minimal model of three servers: their transactions, their replication sources, and whether they are
+//! writable.
 
 use quorate::core::step::{Action, StepEnd, StepReport};
 
 use crate::samples;
 
-/// P, the primary at first, and its replicas A and B.
+/// The number of servers: P, the initial primary, and its replicas A and B.
 pub const SERVERS: usize = 3;
 
-/// How many transactions of each server's own are held, without gaps.
+/// A GTID set without gaps: the number of transactions from each originating server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Held(pub [u8; SERVERS]);
 
@@ -21,19 +22,19 @@ impl Held {
     }
 }
 
-/// What has become of a server's process.
+/// The state of a server's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Life {
     Up,
-    /// It answers nobody; what is sent to it lies in its sockets.
+    /// The server does not respond, and statements sent to it queue up in its sockets.
     Frozen,
     Dead,
 }
 
-/// A step's end, told shortly.
+/// A compact, hashable form of `StepEnd`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Ended {
-    /// With the facts of the server as it was then.
+    /// Success, with the server's index and its state at that time.
     Done(usize, Server),
     Refused(&'static str),
     Unknown(&'static str),
@@ -44,7 +45,7 @@ impl Ended {
         matches!(self, Self::Done(..))
     }
 
-    /// As the product has it.
+    /// Converts the result to Quorate's type.
     pub fn told(self) -> StepEnd {
         match self {
             Self::Done(server, was) => {
@@ -61,16 +62,16 @@ impl Ended {
 pub struct Server {
     pub life: Life,
     pub read_only: bool,
-    /// Whom it replicates from.
+    /// The server that this one replicates from.
     pub source: Option<usize>,
-    /// Whether its receiver runs.
+    /// Whether the IO thread is running.
     pub receives: bool,
     pub executed: Held,
-    /// Received and executed.
+    /// The transactions received from a source, whether or not they have been applied.
     pub received: Held,
-    /// Semi-sync source: acknowledgements that a commit waits for.
+    /// The number of acknowledgements that a commit waits for, if this server is a semi-sync source.
     pub acks: Option<u32>,
-    /// Its switches are in its configuration: a restart leaves them. Else it returns taking writes.
+    /// Whether `read_only` survives a restart. If not, the server restarts writable.
     pub keeps_switches: bool,
 }
 
@@ -81,7 +82,7 @@ impl Server {
         self.life == Life::Up
     }
 
-    /// Whether clients may write there now.
+    /// Returns whether clients can write to this server now.
     pub fn writable(&self) -> bool {
         self.up() && !self.read_only
     }
@@ -91,7 +92,8 @@ impl Server {
     }
 }
 
-/// Every running receiver fetches what its source has; a replica that was level stays so.
+/// Lets every running IO thread fetch its source's transactions. A replica that had applied everything
+/// applies them too.
 pub fn replicate(servers: &mut Servers) {
     for _ in 0..SERVERS {
         for server in 0..SERVERS {
@@ -101,9 +103,9 @@ pub fn replicate(servers: &mut Servers) {
             let from = servers[source].executed;
             let to = &mut servers[server];
             if to.up() && to.receives && !to.received.contains(from) {
-                let level = to.applied();
+                let caught_up = to.applied();
                 to.received = to.received.merge(from);
-                if level {
+                if caught_up {
                     to.executed = to.executed.merge(to.received);
                 }
             }
@@ -111,12 +113,12 @@ pub fn replicate(servers: &mut Servers) {
     }
 }
 
-/// Receivers that would acknowledge what `source` commits.
+/// Counts the replicas that would acknowledge a commit on `source`.
 pub fn ackers(servers: &Servers, source: usize) -> u32 {
     servers.iter().filter(|s| s.up() && s.receives && s.source == Some(source)).count() as u32
 }
 
-/// A client's write; whether it was acknowledged.
+/// Commits a client's write, and returns whether it was acknowledged.
 pub fn write(servers: &mut Servers, server: usize) -> bool {
     servers[server].executed.0[server] += 1;
     let acknowledged = servers[server].acks.is_none_or(|acks| ackers(servers, server) >= acks);
@@ -124,7 +126,7 @@ pub fn write(servers: &mut Servers, server: usize) -> bool {
     acknowledged
 }
 
-/// Carries an action out: what `src/executor/actions` does, whose steps are idempotent.
+/// Executes an action on a server, mirroring the idempotent steps in `src/executor/actions`.
 pub fn carry_out(servers: &mut Servers, server: usize, action: &Action) -> Ended {
     let end = match change(servers, server, action) {
         Ok(()) => Ended::Done(server, servers[server]),
@@ -143,7 +145,7 @@ fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), E
         Action::StartReceiver { .. } => this.receives = true,
         Action::Fence | Action::MakeReadOnly { .. } => this.read_only = true,
         Action::Unfence { must_hold, .. } if this.read_only && !samples::holds(this.executed, must_hold) => {
-            return Err(Ended::Refused("it lost its own"));
+            return Err(Ended::Refused("the server has lost transactions"));
         }
         Action::Unfence { semi_sync_acks, .. } => {
             this.read_only = false;
@@ -175,12 +177,12 @@ fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), E
         Action::EnableSemiSyncSource { acks } => this.acks = Some(*acks),
         Action::DisableSemiSyncSource | Action::RestoreSemiSyncSource { .. } => this.acks = None,
         Action::MakeWritable { must_hold } if !samples::holds(this.executed, must_hold) => {
-            return Err(Ended::Refused("it lacks what it must hold"));
+            return Err(Ended::Refused("the server lacks required transactions"));
         }
         Action::MakeWritable { .. } => this.read_only = false,
         Action::VerifyWrite { .. } if this.read_only => return Err(Ended::Refused("read only")),
         Action::VerifyWrite { .. } if waits => return Err(Ended::Unknown("waits for an acknowledgement")),
-        // The row is keyed by the recovery: written again it is one row.
+        // The row is keyed by the recovery, so writing it again adds no transaction.
         Action::VerifyWrite { .. } => this.executed.0[server] = this.executed.0[server].max(1),
         Action::RestartReceiver { .. }
         | Action::ReadFacts
@@ -196,7 +198,7 @@ fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), E
     Ok(())
 }
 
-/// Whether it does anything that lasts, however late it lands.
+/// Returns whether the action would have a lasting effect if it took effect late.
 pub fn lasts(action: &Action) -> bool {
     !matches!(
         action,

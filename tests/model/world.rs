@@ -1,4 +1,4 @@
-//! The model's state: the log, two nodes that may lead, three servers, and what is under way between them.
+//! The model's state: the log, two nodes that can lead, three servers, and the steps in flight between them.
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -24,25 +24,26 @@ use crate::{
     servers::{Ended, Held, SERVERS, Servers},
 };
 
-/// The model's clock begins here: no other number of the product is as large.
+/// The start of the model's clock. No other number in the state is this large, so the fingerprint can
+/// recognize timestamps.
 pub const BASE_MS: u64 = 1_000_000_000_000;
-/// A pause: every bound of a recovery, of its steps and of their permits is over after it.
+/// The length of a `Pause` event, which exceeds every deadline of a recovery, its steps and their permits.
 pub const PAUSE_MS: u64 = 20_000;
-/// Nodes that may lead. A third one only votes.
+/// The number of nodes that can lead. A third node only votes.
 pub const NODES: usize = 2;
 
-/// Who is told what became of a proposal.
+/// The originator of a proposal, which is notified when it commits.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Sender {
     /// The driver of the proposing node.
     Driver,
-    /// The leader's task: a start.
+    /// The leader's task, starting a recovery.
     Start,
-    /// The leader's task: a take-over, and whether the recovery is then cancelled.
+    /// The leader's task, taking over a recovery. `cancel` says whether it then cancels the recovery.
     TakeOver { cancel: bool },
 }
 
-/// A proposal in the log of the leader that made it, not committed yet.
+/// An uncommitted proposal in its leader's log.
 #[derive(Debug, Clone)]
 pub struct Pending {
     pub node: usize,
@@ -53,90 +54,95 @@ pub struct Pending {
     pub since_ms: u64,
 }
 
-/// What `server::driver` holds of one recovery.
+/// The state that `daemon::driver` keeps for one recovery.
 #[derive(Debug, Clone)]
 pub struct Driver {
     pub recovery: u64,
     pub term: u64,
     pub machine: Rc<Kept<Machine>>,
-    /// What the old primary held when it was last seen.
+    /// The old primary's GTID set when it was last probed.
     pub known: Held,
-    /// A proposal is awaited; nothing else is heard meanwhile.
+    /// Whether the driver is waiting for a proposal to commit. Meanwhile its inputs queue up in `inbox`.
     pub waiting: bool,
     pub todo: Vec<Rc<Kept<Change>>>,
     pub inbox: Vec<Told>,
 }
 
-/// An event on its way to a machine. The name of its step is replaced by what the step is, where worlds are compared.
+/// A queued input for a state machine. When worlds are compared, `action_hash` stands in for the input's step
+/// id.
 #[derive(Debug, Clone, Copy)]
 pub struct Told {
     pub input: Input,
-    /// Fingerprint of the action that ended.
+    /// The fingerprint of the action that finished.
     pub mark: u64,
 }
 
 #[derive(Debug, Clone)]
 pub struct Node {
-    /// Cut off from the group, not from the servers; what it believes is old.
+    /// Whether the node is partitioned from the group, so that its state is stale. It can still reach the
+    /// servers.
     pub cut_off: bool,
-    /// The term in which it believes that it leads.
+    /// The term in which the node believes that it is the leader.
     pub believes: Option<u64>,
-    /// The state as applied here.
+    /// The replicated state as applied on this node.
     pub seen: Rc<Kept<State>>,
     pub driver: Option<Driver>,
 }
 
-/// Why a step runs.
+/// The reason why a step runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Origin {
-    /// A recovery, by its own node.
+    /// A step of a recovery, run by the recovery's owner.
     Step(StepId),
-    /// A recovery's fence, asked for by the node that drives it.
+    /// A recovery's fence, requested by the recovery's owner.
     Fence { asked_by: usize },
-    /// A standing order: any node fences the server. Whether it was not seen yet.
+    /// A rejoin task's fence, which any node may run. `waiting` says whether the task was still waiting for
+    /// its first fence.
     Order { id: u64, waiting: bool },
-    /// A standing order: the leader points the server at the primary.
+    /// A rejoin task's step in which the leader makes the server a replica of the primary.
     Rejoin { id: u64 },
 }
 
-/// How far a step has got.
+/// The progress of an in-flight step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Place {
-    /// The other node was asked and has not begun.
+    /// Delegated to another node, which has not started it yet.
     Asked,
-    /// Permitted, and not sent.
+    /// Permitted, but not sent yet.
     Permitted,
-    /// On its way to the server or waiting there: it lands or it does not.
+    /// In transit or queued on the server. It may or may not take effect.
     Sent,
-    /// Landed; its end is not known yet to whoever waits for it.
+    /// The step has taken effect, but its sender does not know the result yet.
     Landed,
 }
 
-/// A step under way.
+/// A step that has been started and may still take effect or report its result.
 #[derive(Debug, Clone)]
 pub struct Flight {
-    /// The node whose session carries it.
+    /// The node whose session executes the step.
     pub node: usize,
     pub server: usize,
     pub step: Rc<Step>,
-    /// Fingerprint of its action.
+    /// The fingerprint of the step's action.
     pub mark: u64,
     pub origin: Origin,
-    /// Recovery or order, and term, of its permit, and until when it holds.
+    /// The id of the recovery or rejoin task that permitted the step. `term` and `expires_ms` are also the
+    /// permit's.
     pub under: u64,
     pub term: u64,
     pub expires_ms: u64,
     pub place: Place,
-    /// Nobody waits for its end any more.
+    /// Whether the sender has stopped waiting for the result.
     pub heard: bool,
-    /// Another node has seen this node's sessions gone from the server since it was permitted.
+    /// Whether another node has verified, since the step was permitted, that this node has no session on the
+    /// server.
     pub cleared: bool,
-    /// Its end, once it has landed.
+    /// The result, once the step has taken effect.
     pub end: Option<Ended>,
 }
 
 impl Flight {
-    /// Whether its permit still holds, as the product says.
+    /// Returns whether the step's permit is still valid, using the executor's own check.
     pub fn permitted(&self, now_ms: u64) -> bool {
         let expires = instant(self.expires_ms);
         let permit = Permit {
@@ -150,17 +156,18 @@ impl Flight {
     }
 }
 
-/// What the invariants remember and the product does not need to.
+/// History that only the invariant checks need.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Memory {
-    /// Acknowledged writes under semi-sync.
+    /// The writes that were acknowledged under semi-sync.
     pub acknowledged: Held,
-    /// The newest recovery whose fence was tried, and of whom it tried to stop the receiver.
+    /// The latest recovery that attempted its fence.
     pub fence_tried: u64,
+    /// The latest recovery that tried to stop IO threads, and on which servers.
     pub stop_tried: (u64, [bool; SERVERS]),
-    /// Receivers that were seen stopped, for the present owner of a recovery.
+    /// A recovery, its owner's term, and the servers whose IO thread that owner has seen stopped.
     pub stopped: (u64, u64, [bool; SERVERS]),
-    /// A server was down while a recovery ran.
+    /// Whether a server has died since the latest recovery started.
     pub died: bool,
 }
 
@@ -171,43 +178,44 @@ pub struct World {
     pub index: u64,
     pub term: u64,
     pub state: Rc<Kept<State>>,
-    /// Who leads in `term` and is heard by a majority.
+    /// The leader of `term`, if it is connected to a majority.
     pub leader: Option<usize>,
     pub pending: Vec<Pending>,
     pub nodes: [Node; NODES],
     pub servers: Servers,
     pub flights: Vec<Flight>,
-    /// Faults that may still happen, and recoveries that may still be started.
+    /// The number of faults that may still occur.
     pub faults: u32,
+    /// The number of recoveries that may still be started.
     pub starts: u32,
-    /// How often a client that heard nothing may ask again.
+    /// The number of times that a client may still repeat its request.
     pub asks: u32,
     pub memory: Memory,
-    /// A promise that was not kept.
+    /// The first invariant violation.
     pub broken: Option<String>,
 }
 
 impl World {
-    pub fn breaks(&mut self, what: impl Into<String>) {
-        self.broken.get_or_insert(what.into());
+    pub fn breaks(&mut self, message: impl Into<String>) {
+        self.broken.get_or_insert(message.into());
     }
 
     pub fn node_id(node: usize) -> u64 {
         node as u64 + 1
     }
 
-    /// Nothing of any recovery is under way in any node.
+    /// Returns whether no recovery is running and no node has a driver or a pending proposal.
     pub fn settled(&self) -> bool {
         let runs = self.brief().running.is_some();
         !runs && self.pending.is_empty() && self.nodes.iter().all(|node| node.driver.is_none())
     }
 
-    /// The committed state in short.
+    /// Returns the summary of the committed state.
     pub fn brief(&self) -> Rc<Brief> {
         memo::brief(&self.state)
     }
 
-    /// Equal for worlds with the same future.
+    /// Returns a hash that is equal for worlds with the same possible futures.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         let h = &mut hasher;
@@ -235,12 +243,12 @@ impl World {
         let machine = driver.machine.print(self.now_ms, |machine| fingerprint::of(self.now_ms, machine));
         (driver.recovery, driver.term, driver.waiting, driver.known, machine).hash(h);
         driver.todo.iter().for_each(|change| change.number.hash(h));
-        for told in &driver.inbox {
-            let input = match told.input {
+        for queued in &driver.inbox {
+            let input = match queued.input {
                 Input::Step { end, .. } => Input::Step { id: 0, end },
                 input => input,
             };
-            (told.mark, input).hash(h);
+            (queued.mark, input).hash(h);
         }
     }
 
@@ -258,7 +266,7 @@ impl World {
     }
 }
 
-/// The model's clock as the executor reads it.
+/// Converts model time to the `Instant` that the executor uses.
 pub fn instant(at_ms: u64) -> Instant {
     static BEGAN: OnceLock<Instant> = OnceLock::new();
     *BEGAN.get_or_init(Instant::now) + Duration::from_millis(at_ms - BASE_MS)

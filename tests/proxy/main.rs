@@ -1,5 +1,6 @@
-//! `quorate proxy` as a program: where connections go, when they wait, and when they end.
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
+//! Runs `quorate proxy` as a process and tests where it routes connections, when it holds them, and when it
+//! closes them.
+#![allow(clippy::unwrap_used)] // a panic is how a test fails
 
 mod limits;
 mod node;
@@ -22,7 +23,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use servers::{Client, SOON, Server, connect};
 use tokio::net::{TcpStream, UnixStream};
 
-/// The program. Dropping it kills it.
+/// A running proxy process, killed on drop.
 struct Proxy(Child);
 
 impl Drop for Proxy {
@@ -33,8 +34,8 @@ impl Drop for Proxy {
 }
 
 impl Proxy {
-    fn start(nodes: &[&Node], words: &[&str]) -> Self {
-        Self(command(nodes, words).spawn().unwrap())
+    fn start(nodes: &[&Node], args: &[&str]) -> Self {
+        Self(command(nodes, args).spawn().unwrap())
     }
 
     fn signal(&self, signal: Signal) {
@@ -42,12 +43,12 @@ impl Proxy {
     }
 }
 
-fn command(nodes: &[&Node], words: &[&str]) -> Command {
+fn command(nodes: &[&Node], args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     for node in nodes {
         command.args(["--endpoint", &node.at.to_string()]);
     }
-    command.arg("proxy").args(words).stdin(Stdio::null());
+    command.arg("proxy").args(args).stdin(Stdio::null());
     command
 }
 
@@ -55,7 +56,7 @@ fn free() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], ports::free_port()))
 }
 
-/// Until somebody listens there and leads to such a server.
+/// Reconnects until the listener at `at` routes to the server named `to`, and returns that connection.
 async fn led(at: SocketAddr, to: &str) -> Client<TcpStream> {
     let until = Instant::now() + SOON;
     let mut last = String::new();
@@ -69,7 +70,7 @@ async fn led(at: SocketAddr, to: &str) -> Client<TcpStream> {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    panic!("{at} does not lead to {to}, but {last:?}");
+    panic!("{at} does not route to {to}; the last greeting was {last:?}");
 }
 
 async fn get(at: SocketAddr, path: &str) -> String {
@@ -79,26 +80,26 @@ async fn get(at: SocketAddr, path: &str) -> String {
         .write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").as_bytes())
         .await
         .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
-/// Until the proxy's figures have a line that begins and ends so.
+/// Waits until the metric `name` has this value.
 async fn counts(http: SocketAddr, name: &str, value: &str) {
     let until = Instant::now() + SOON;
-    let is_it = |line: &str| line.starts_with(name) && line.ends_with(&format!(" {value}"));
-    let mut figures = String::new();
+    let is_match = |line: &str| line.starts_with(name) && line.ends_with(&format!(" {value}"));
+    let mut metrics = String::new();
     while Instant::now() < until {
         if TcpStream::connect(http).await.is_ok() {
-            figures = get(http, "/metrics").await;
-            if figures.lines().any(is_it) {
+            metrics = get(http, "/metrics").await;
+            if metrics.lines().any(is_match) {
                 return;
             }
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    panic!("{name} is not {value}: {figures}");
+    panic!("{name} is not {value}: {metrics}");
 }
 
 const WAITING: &str = "quorate_proxy_waiting_connections";
@@ -108,13 +109,13 @@ async fn connections_follow_the_primary_and_wait_while_there_is_none() {
     let (old, new, node) = (Server::start("old").await, Server::start("new").await, Node::start().await);
     node.says(10, 1, old.at, vec![]);
     let (at, http) = (free(), free());
-    let words = ["--listen", &format!("{at}=orders"), "--http", &http.to_string()];
-    let _proxy = Proxy::start(&[&node], &words);
+    let args = ["--listen", &format!("{at}=orders"), "--http", &http.to_string()];
+    let _proxy = Proxy::start(&[&node], &args);
     let mut client = led(at, "old").await;
     assert_eq!(client.ask("hello").await, "old heard hello");
 
     node.tells(11, "decided", Some(new.at));
-    assert_eq!(client.hear().await, "", "a connection to a primary that is being replaced ends");
+    assert_eq!(client.hear().await, "", "a connection to a primary that is being replaced is closed");
     let mut waiting = connect(at).await;
     counts(http, WAITING, "1").await;
     node.says(12, 2, new.at, vec![]);
@@ -124,12 +125,12 @@ async fn connections_follow_the_primary_and_wait_while_there_is_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_was_not_greeted_never_notices_that_its_server_froze() {
+async fn a_client_without_a_greeting_is_rerouted_from_a_frozen_server() {
     let (old, new, node) = (Server::start("old").await, Server::start("new").await, Node::start().await);
     node.says(10, 1, old.at, vec![]);
     let (at, http) = (free(), free());
-    let words = ["--listen", &format!("{at}=orders"), "--http", &http.to_string()];
-    let _proxy = Proxy::start(&[&node], &words);
+    let args = ["--listen", &format!("{at}=orders"), "--http", &http.to_string()];
+    let _proxy = Proxy::start(&[&node], &args);
     led(at, "old").await;
     old.freeze();
     let mut waiting = connect(at).await;
@@ -140,13 +141,13 @@ async fn a_client_that_was_not_greeted_never_notices_that_its_server_froze() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_in_vain_gets_an_error_of_the_protocol() {
+async fn a_held_client_that_cannot_be_routed_gets_a_mysql_error() {
     let (gone, node) = (free(), Node::start().await);
     node.says(10, 1, gone, vec![]);
     let (at, http) = (free(), free());
-    let (listen, figures) = (format!("{at}=orders"), http.to_string());
-    let words = ["--listen", &listen, "--http", &figures, "--hold", "1s", "--held-max", "1"];
-    let _proxy = Proxy::start(&[&node], &words);
+    let (listen, http_address) = (format!("{at}=orders"), http.to_string());
+    let args = ["--listen", &listen, "--http", &http_address, "--hold", "1s", "--held-max", "1"];
+    let _proxy = Proxy::start(&[&node], &args);
     counts(http, WAITING, "0").await;
     let mut first = connect(at).await;
     counts(http, WAITING, "1").await;
@@ -158,7 +159,7 @@ async fn who_waits_in_vain_gets_an_error_of_the_protocol() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_cut_off_leads_nobody_back_and_all_may_go() {
+async fn routing_ignores_a_partitioned_node_and_survives_losing_all_nodes() {
     let (old, new) = (Server::start("old").await, Server::start("new").await);
     let (node, late) = (Node::start().await, Node::start().await);
     node.says(20, 2, new.at, vec![]);
@@ -177,9 +178,10 @@ async fn a_node_that_was_cut_off_leads_nobody_back_and_all_may_go() {
     assert_eq!(client.ask("still there").await, "new heard still there");
 }
 
-/// Its log is younger than what the proxy has heard, and a majority stands behind it.
+/// A group restored from a backup has a lower log index than the proxy has seen. The proxy accepts it because
+/// a leader confirms it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_was_restored_is_followed() {
+async fn the_proxy_accepts_a_restored_group() {
     let (old, new, node) = (Server::start("old").await, Server::start("new").await, Node::start().await);
     node.says(500, 7, old.at, vec![]);
     let at = free();
@@ -191,7 +193,7 @@ async fn a_group_that_was_restored_is_followed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_are_chosen_by_lag_and_the_primary_where_none_is_fit() {
+async fn replicas_are_chosen_by_lag_with_the_primary_as_fallback() {
     let (primary, near, far) =
         (Server::start("primary").await, Server::start("near").await, Server::start("far").await);
     let node = Node::start().await;
@@ -219,7 +221,7 @@ fn folder() -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reload_changes_listeners_and_cuts_nobody() {
+async fn a_reload_changes_listeners_and_keeps_connections() {
     let (primary, node, folder) = (Server::start("primary").await, Node::start().await, folder());
     node.says(10, 1, primary.at, vec![]);
     let (kept, closed, opened) = (free(), free(), free());
@@ -228,7 +230,7 @@ async fn a_reload_changes_listeners_and_cuts_nobody() {
     write(&format!("# two\n{kept}=orders\n{closed}=orders\n"));
     let proxy = Proxy::start(&[&node], &["--config", file.to_str().unwrap()]);
     let (mut one, mut other) = (led(kept, "primary").await, led(closed, "primary").await);
-    // A file that makes no sense changes nothing.
+    // An invalid file changes nothing.
     write("nonsense\n");
     proxy.signal(Signal::HUP);
     assert_eq!(one.ask("after nonsense").await, "primary heard after nonsense");
@@ -236,10 +238,7 @@ async fn a_reload_changes_listeners_and_cuts_nobody() {
     proxy.signal(Signal::HUP);
     led(opened, "primary").await;
     led(kept, "primary").await;
-    assert!(
-        TcpStream::connect(closed).await.is_err(),
-        "a listener that is not wished for any more is closed"
-    );
+    assert!(TcpStream::connect(closed).await.is_err(), "a listener that was removed from the file is closed");
     for client in [&mut one, &mut other] {
         assert_eq!(client.ask("after the reload").await, "primary heard after the reload");
     }
@@ -254,13 +253,13 @@ async fn led_by_file(path: &Path, to: &str) -> Client<UnixStream> {
             assert_eq!(client.hear().await, to);
             return client;
         }
-        assert!(Instant::now() < until, "nobody listens at {}", path.display());
+        assert!(Instant::now() < until, "nothing is listening on {}", path.display());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_socket_in_the_file_system_is_made_anew_after_a_crash() {
+async fn a_unix_socket_is_recreated_after_a_crash_and_removed_on_exit() {
     let (primary, node, folder) = (Server::start("primary").await, Node::start().await, folder());
     node.says(10, 1, primary.at, vec![]);
     let path = folder.join("orders.sock");
@@ -277,15 +276,16 @@ async fn a_socket_in_the_file_system_is_made_anew_after_a_crash() {
     proxy.signal(Signal::TERM);
     let until = Instant::now() + SOON;
     while path.exists() {
-        assert!(Instant::now() < until, "its file is left behind");
+        assert!(Instant::now() < until, "the socket file was not removed");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     std::fs::remove_dir_all(folder).unwrap();
 }
 
-/// As systemd does it: the socket is number 3, and the variables name the process that it is for.
+/// Passes a socket as systemd does: as file descriptor 3, with `LISTEN_PID` naming the process that it is
+/// for.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_socket_of_systemd_is_taken_over_with_whoever_waits_there() {
+async fn socket_activation_serves_clients_that_connected_before_the_start() {
     let (primary, node) = (Server::start("primary").await, Node::start().await);
     node.says(10, 1, primary.at, vec![]);
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -301,8 +301,8 @@ async fn a_socket_of_systemd_is_taken_over_with_whoever_waits_there() {
 }
 
 #[test]
-fn what_makes_no_sense_is_said_at_once() {
-    for (words, why) in [
+fn invalid_arguments_are_rejected_at_startup() {
+    for (args, expected) in [
         (&["--listen", "nonsense"][..], "`nonsense` is no listener: no `=`"),
         (&[], "nothing to listen on"),
         (&["--config", "/nonexistent"], "/nonexistent cannot be read"),
@@ -310,8 +310,8 @@ fn what_makes_no_sense_is_said_at_once() {
         (&["--listen", "127.0.0.1:1=orders", "--hold", "10"], "has no unit"),
         (&["--listen", "127.0.0.1:1=orders", "--hold", "10ms"], "at least 1s"),
     ] {
-        let run = command(&[], words).output().unwrap();
-        let said = String::from_utf8_lossy(&run.stderr).into_owned();
-        assert!(!run.status.success() && said.contains(why), "{words:?}: {said}");
+        let run = command(&[], args).output().unwrap();
+        let stderr = String::from_utf8_lossy(&run.stderr).into_owned();
+        assert!(!run.status.success() && stderr.contains(expected), "{args:?}: {stderr}");
     }
 }

@@ -1,5 +1,6 @@
-//! A node that says what a test tells it to, over the API's own messages: what it takes days for a real group to say, and in
-//! an order of the test's choice. Real groups are watched by the scenarios `proxy-follows` and `proxy-without-nodes`.
+//! A fake node that serves scripted cluster states and events over the real gRPC API, so that a test controls
+//! their order. The chaos scenarios `proxy-follows` and `proxy-without-nodes` test the proxy against real
+//! groups.
 
 use std::{
     convert::Infallible,
@@ -25,12 +26,12 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-/// The cluster as it stands, and all events so far.
+/// The fake node's state: the current cluster and all events so far.
 #[derive(Default)]
 struct Story {
     cluster: Mutex<pb::Cluster>,
     alone: AtomicBool,
-    /// How often it had no leader to ask.
+    /// The number of reads that failed because the node had no leader.
     helpless: watch::Sender<u64>,
     events: watch::Sender<Vec<pb::Event>>,
     /// The open streams of holds.
@@ -41,10 +42,10 @@ struct Story {
     login: Mutex<Option<&'static str>>,
 }
 
-/// A node. Dropping it ends it, with all its streams.
+/// A running fake node. Dropping it stops the node and closes its streams.
 pub struct Node {
     story: Arc<Story>,
-    /// Where it listens.
+    /// The address on which the node listens.
     pub at: SocketAddr,
     serving: JoinHandle<()>,
 }
@@ -75,7 +76,7 @@ impl Node {
         Self { story, at, serving }
     }
 
-    /// From now on it reads this.
+    /// Sets the cluster state that the node returns from now on.
     pub fn says(&self, index: u64, epoch: u64, primary: SocketAddr, mut members: Vec<pb::Member>) {
         members.push(pb::Member { role: pb::Role::Primary.into(), ..replica(primary, 0) });
         let (cluster, alias) = ("c-1".to_owned(), "orders".to_owned());
@@ -84,16 +85,19 @@ impl Node {
             pb::Cluster { cluster, alias, primary, primary_epoch, log_index, members, ..Default::default() };
     }
 
-    /// It is cut off from the others: it knows no leader to ask, only what it has read itself.
+    /// Partitions the node from its group, so that it can only serve stale reads.
     pub fn is_alone(&self) {
         self.story.alone.store(true, Relaxed);
     }
 
-    /// Until somebody who read it has asked it for the leader's word, in vain.
+    /// Waits until the proxy's next consistent read fails on this node for lack of a leader.
     pub async fn was_asked(&self) {
-        let mut helpless = self.story.helpless.subscribe();
-        helpless.borrow_and_update();
-        tokio::time::timeout(super::SOON, helpless.changed()).await.expect("nobody asks it").unwrap();
+        let mut reads = self.story.helpless.subscribe();
+        reads.borrow_and_update();
+        tokio::time::timeout(super::SOON, reads.changed())
+            .await
+            .expect("the proxy tries a consistent read")
+            .unwrap();
     }
 
     /// Refuses calls that lack this `authorization` header.
@@ -121,7 +125,7 @@ impl Node {
         tokio::time::timeout(super::SOON, confirmation).await.expect("the proxy confirms the hold");
     }
 
-    /// It tells everybody who watches.
+    /// Sends an event to all watchers.
     pub fn tells(&self, index: u64, kind: &str, server: Option<SocketAddr>) {
         let server = server.map(|server| server.to_string()).unwrap_or_default();
         let (kind, cluster) = (kind.to_owned(), "c-1".to_owned());
@@ -130,7 +134,7 @@ impl Node {
     }
 }
 
-/// A replica as a node sees it.
+/// Returns a replica with this lag, as the API reports it.
 pub fn replica(at: SocketAddr, lag_s: u64) -> pb::Member {
     let live = pb::Live { lag_s: Some(lag_s), fresh: true, ..Default::default() };
     let status = if lag_s > 10 { "lag" } else { "ok" };
@@ -139,7 +143,8 @@ pub fn replica(at: SocketAddr, lag_s: u64) -> pb::Member {
     pb::Member { address, role, state, status, live: Some(live), ..Default::default() }
 }
 
-/// Services by their names, so that none has to know every call of its interface.
+/// Defines a gRPC service by name only, so that the fake need not implement every method of the generated
+/// trait.
 macro_rules! service {
     ($name:ident, $path:literal) => {
         #[derive(Clone)]
@@ -255,14 +260,14 @@ impl Service<Request<pb::WatchEventsRequest>> for Events {
     }
 
     fn call(&mut self, _: Request<pb::WatchEventsRequest>) -> Self::Future {
-        let mut told = self.0.events.subscribe();
-        let from = told.borrow_and_update().len();
-        let news = stream::unfold((told, from), async |(mut told, from)| {
-            told.changed().await.ok()?;
-            let events = told.borrow_and_update()[from..].to_vec();
+        let mut log = self.0.events.subscribe();
+        let from = log.borrow_and_update().len();
+        let batches = stream::unfold((log, from), async |(mut log, from)| {
+            log.changed().await.ok()?;
+            let events = log.borrow_and_update()[from..].to_vec();
             let next = from + events.len();
-            Some((Ok(pb::EventBatch { events, next_index: 0 }), (told, next)))
+            Some((Ok(pb::EventBatch { events, next_index: 0 }), (log, next)))
         });
-        std::future::ready(Ok(Response::new(news.boxed())))
+        std::future::ready(Ok(Response::new(batches.boxed())))
     }
 }
