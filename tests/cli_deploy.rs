@@ -1,5 +1,5 @@
-//! What is shipped in `deploy/` is what the program reads.
-#![allow(clippy::unwrap_used)] // a test that cannot go on says so by panicking
+//! Tests that the files in `deploy/` work with the program.
+#![allow(clippy::unwrap_used)] // a panic is how a test fails
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
@@ -10,14 +10,14 @@ fn shipped(file: &str) -> String {
 }
 
 #[test]
-fn the_sample_file_is_read_as_it_stands() {
+fn the_sample_configuration_is_valid() {
     let config = Config::parse(Path::new("deploy/quorate.toml"), &shipped("quorate.toml")).unwrap();
     assert_eq!((config.node_id, config.group.as_str(), config.profile), (1, "main", Profile::Lan));
     assert_eq!(config.servers.tls, ServerTls::Required);
 }
 
-/// Every line that is commented out is a key with a good value: uncommented one by one, the file stays good or says
-/// only that two keys contradict each other.
+/// Uncomments the sample's settings one at a time. The file must stay valid, or fail only because that key
+/// needs or conflicts with another one.
 #[test]
 fn each_commented_key_of_the_sample_exists() {
     let sample = shipped("quorate.toml");
@@ -52,10 +52,10 @@ fn each_commented_key_of_the_sample_exists() {
             }
         }
     }
-    assert!(seen > 20, "only {seen} keys are found that are commented out");
+    assert!(seen > 20, "found only {seen} commented-out keys");
 }
 
-/// The unit as systemd would read it: sections of `Key=Value`.
+/// Parses the systemd unit into sections of `Key=Value` pairs.
 fn unit() -> BTreeMap<String, Vec<(String, String)>> {
     let mut sections: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
     let mut section = String::new();
@@ -63,7 +63,8 @@ fn unit() -> BTreeMap<String, Vec<(String, String)>> {
         match line.strip_prefix('[').and_then(|l| l.strip_suffix(']')) {
             Some(name) => section = name.to_owned(),
             None => {
-                let (key, value) = line.split_once('=').unwrap_or_else(|| panic!("`{line}` is no setting"));
+                let (key, value) =
+                    line.split_once('=').unwrap_or_else(|| panic!("`{line}` is not a setting"));
                 sections.entry(section.clone()).or_default().push((key.into(), value.into()));
             }
         }
@@ -71,30 +72,33 @@ fn unit() -> BTreeMap<String, Vec<(String, String)>> {
     sections
 }
 
-/// The unit starts this program, with arguments it understands.
 #[test]
-fn the_unit_starts_the_program_with_arguments_it_knows() {
+fn the_systemd_unit_passes_valid_arguments() {
     let unit = unit();
     let service = &unit["Service"];
-    let of = |key: &str| service.iter().filter(|(k, _)| k == key).map(|(_, v)| v.clone()).collect::<Vec<_>>();
-    for line in of("ExecStart").into_iter().chain(of("ExecStartPre")) {
-        let mut words: Vec<&str> = line.split(' ').collect();
-        assert_eq!(words.remove(0), "/usr/bin/quorate", "{line}");
-        let config = words.iter().position(|w| *w == "/etc/quorate/quorate.toml").expect("the file is named");
-        words[config] = "/nonexistent/quorate.toml";
-        let run = Command::new(env!("CARGO_BIN_EXE_quorate")).args(&words).output().unwrap();
-        let said = String::from_utf8_lossy(&run.stderr).into_owned();
-        assert_eq!(run.status.code(), Some(1), "{said}");
-        assert!(said.contains("/nonexistent/quorate.toml cannot be read"), "{said}");
+    let values_of =
+        |key: &str| service.iter().filter(|(k, _)| k == key).map(|(_, v)| v.clone()).collect::<Vec<_>>();
+    for line in values_of("ExecStart").into_iter().chain(values_of("ExecStartPre")) {
+        let mut args: Vec<&str> = line.split(' ').collect();
+        assert_eq!(args.remove(0), "/usr/bin/quorate", "{line}");
+        let config = args
+            .iter()
+            .position(|w| *w == "/etc/quorate/quorate.toml")
+            .expect("the command names the configuration file");
+        args[config] = "/nonexistent/quorate.toml";
+        let run = Command::new(env!("CARGO_BIN_EXE_quorate")).args(&args).output().unwrap();
+        let stderr = String::from_utf8_lossy(&run.stderr).into_owned();
+        assert_eq!(run.status.code(), Some(1), "{stderr}");
+        assert!(stderr.contains("/nonexistent/quorate.toml cannot be read"), "{stderr}");
     }
-    assert_eq!(of("StateDirectory"), ["quorate"]);
+    assert_eq!(values_of("StateDirectory"), ["quorate"]);
     assert!(shipped("quorate.toml").contains("data_dir = \"/var/lib/quorate\""));
     assert_eq!(unit["Install"], [("WantedBy".to_owned(), "multi-user.target".to_owned())]);
     let systemd =
         Command::new("systemd-analyze").args(["verify", "--man=no", "deploy/quorate.service"]).output();
     if let Ok(run) = systemd {
-        let said = String::from_utf8_lossy(&run.stderr).into_owned();
-        assert!(!said.contains("Unknown") && !said.contains("Failed to parse"), "{said}");
+        let stderr = String::from_utf8_lossy(&run.stderr).into_owned();
+        assert!(!stderr.contains("Unknown") && !stderr.contains("Failed to parse"), "{stderr}");
     }
 }
 

@@ -25,7 +25,7 @@ fn silent(member: pb::Member) -> pb::Member {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_replica_is_passed_over() {
+async fn a_replica_at_its_connection_limit_is_skipped() {
     let (first, second, node) =
         (Server::start("first").await, Server::start("second").await, Node::start().await);
     let primary = free();

@@ -1,4 +1,5 @@
-//! Servers that speak first, as MySQL does, and say their name.
+//! Fake servers and clients with a line-based protocol. As in MySQL, the server speaks first; its greeting is
+//! its name.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -10,10 +11,10 @@ use tokio::{
     time::timeout,
 };
 
-/// Nothing here takes longer, on a busy machine either.
+/// The time after which any wait fails the test. It is generous enough for a busy machine.
 pub const SOON: Duration = Duration::from_secs(20);
 
-/// What a server does and has seen.
+/// A fake server's behaviour and counters.
 #[derive(Default)]
 pub struct State {
     /// The server sends nothing until this is cleared.
@@ -26,7 +27,7 @@ pub struct State {
     pub logins: usize,
 }
 
-/// One that greets with its name, then repeats each line.
+/// A fake server that greets with its name and then echoes each line as `NAME heard LINE`.
 pub struct Server {
     pub at: SocketAddr,
     state: Arc<watch::Sender<State>>,
@@ -53,7 +54,7 @@ impl Server {
         Self { at, state, serving }
     }
 
-    /// It accepts connections and says nothing any more.
+    /// Makes the server accept connections but send nothing.
     pub fn freeze(&self) {
         self.change(|state| state.frozen = true);
     }
@@ -66,8 +67,8 @@ impl Server {
         self.state.borrow().connections
     }
 
-    pub async fn until(&self, what: &str, condition: impl FnMut(&State) -> bool) {
-        timeout(SOON, self.state.subscribe().wait_for(condition)).await.expect(what).unwrap();
+    pub async fn until(&self, description: &str, condition: impl FnMut(&State) -> bool) {
+        timeout(SOON, self.state.subscribe().wait_for(condition)).await.expect(description).unwrap();
     }
 }
 
@@ -93,7 +94,7 @@ async fn serve(stream: TcpStream, name: &'static str, state: Arc<watch::Sender<S
     }
 }
 
-/// A client, by lines.
+/// A client that sends and receives lines.
 pub struct Client<S>(BufReader<S>);
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
@@ -101,11 +102,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         Self(BufReader::new(stream))
     }
 
-    /// The next line; empty at the end.
+    /// Returns the next line, or an empty string if the connection was closed.
     pub async fn hear(&mut self) -> String {
         let mut line = Vec::new();
-        // An end by reset is an end.
-        let _ = timeout(SOON, self.0.read_until(b'\n', &mut line)).await.expect("a line or an end, soon");
+        // A connection reset counts as a close.
+        let _ = timeout(SOON, self.0.read_until(b'\n', &mut line))
+            .await
+            .expect("a line arrives or the connection closes");
         String::from_utf8_lossy(&line).trim_end().to_owned()
     }
 
@@ -113,8 +116,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         let _ = self.0.write_all(format!("{line}\n").as_bytes()).await;
     }
 
-    pub async fn ask(&mut self, question: &str) -> String {
-        self.send(question).await;
+    pub async fn ask(&mut self, line: &str) -> String {
+        self.send(line).await;
         self.hear().await
     }
 }

@@ -44,7 +44,7 @@ async fn no_request_reaches_the_old_primary_after_the_hold_is_confirmed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_wait_until_an_undone_switchover_has_ended() {
+async fn clients_are_held_until_a_rolled_back_switchover_has_finished() {
     let (old, node) = (Server::start("old").await, Node::start().await);
     let (_proxy, at, http) = start(&node, &old);
     led(at, "old").await;
