@@ -152,9 +152,9 @@ async fn a_held_client_that_cannot_be_routed_gets_a_mysql_error() {
     let mut first = connect(at).await;
     counts(http, WAITING, "1").await;
     let many = connect(at).await.hear().await;
-    assert!(many.contains("too many connections wait for a primary of orders"), "{many}");
+    assert!(many.contains("too many connections are waiting for a primary of orders"), "{many}");
     let late = first.hear().await;
-    assert!(late.contains("no primary of orders took the connection within 1s"), "{late}");
+    assert!(late.contains("no primary of orders was available within 1s"), "{late}");
     assert!(late.contains("refused"), "{late}");
 }
 
@@ -303,10 +303,10 @@ async fn socket_activation_serves_clients_that_connected_before_the_start() {
 #[test]
 fn invalid_arguments_are_rejected_at_startup() {
     for (args, expected) in [
-        (&["--listen", "nonsense"][..], "`nonsense` is no listener: no `=`"),
-        (&[], "nothing to listen on"),
-        (&["--config", "/nonexistent"], "/nonexistent cannot be read"),
-        (&["--listen", "systemd:x=orders"], "systemd has given no socket"),
+        (&["--listen", "nonsense"][..], "invalid listener `nonsense`: `=` is missing"),
+        (&[], "no listeners are configured"),
+        (&["--config", "/nonexistent"], "cannot read /nonexistent"),
+        (&["--listen", "systemd:x=orders"], "systemd passed no socket"),
         (&["--listen", "127.0.0.1:1=orders", "--hold", "10"], "has no unit"),
         (&["--listen", "127.0.0.1:1=orders", "--hold", "10ms"], "at least 1s"),
     ] {
