@@ -1,5 +1,5 @@
-//! Child processes that cannot outlive the rig: started by one thread, tied to it by a parent-death signal,
-//! registered in the run's directory, killed by pid.
+//! Child processes that cannot outlive the harness. They are started by one thread, tied to it by a
+//! parent-death signal, registered in the run's directory and killed by pid.
 
 use crate::run_dir::RunDir;
 use anyhow::{Context, Result, bail};
@@ -14,13 +14,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-/// What to start.
+/// The description of a process to start.
 pub struct Start {
-    /// For messages and the log's file name.
+    /// Name used in messages.
     pub name: String,
-    /// The program.
     pub program: PathBuf,
-    /// Its arguments.
     pub args: Vec<OsString>,
     /// Added to the environment.
     pub env: Vec<(String, String)>,
@@ -38,22 +36,23 @@ pub struct Proc {
 }
 
 impl Proc {
-    /// Starts a process of its own group that dies with the rig.
+    /// Starts a process in its own process group. It is killed when the harness exits.
     pub fn start(run: &RunDir, start: Start) -> Result<Proc> {
         let log = File::options()
             .create(true)
             .append(true)
             .open(&start.log)
             .with_context(|| start.log.display().to_string())?;
-        // PR_SET_PDEATHSIG survives exec: the server itself is killed when the spawner thread, so the rig, ends.
-        let mut words: Vec<OsString> = vec!["--pdeathsig".into(), "KILL".into()];
+        // PR_SET_PDEATHSIG survives exec, so the program itself is killed when the spawner thread exits with
+        // the harness.
+        let mut args: Vec<OsString> = vec!["--pdeathsig".into(), "KILL".into()];
         if let Some(holder) = start.namespace {
-            words.extend(["nsenter".into(), format!("--net=/proc/{holder}/ns/net").into()]);
+            args.extend(["nsenter".into(), format!("--net=/proc/{holder}/ns/net").into()]);
         }
-        words.push(start.program.clone().into_os_string());
-        words.extend(start.args);
+        args.push(start.program.clone().into_os_string());
+        args.extend(start.args);
         let mut command = Command::new("setpriv");
-        command.args(words).envs(start.env).process_group(0);
+        command.args(args).envs(start.env).process_group(0);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = spawn(command).with_context(|| format!("start {}", start.name))?;
         let pid = Pid::from_child(&child);
@@ -62,7 +61,7 @@ impl Proc {
         Ok(Proc { name: start.name, pid, child: Mutex::new(child) })
     }
 
-    /// The pid: of the program itself, since every wrapper execs.
+    /// Returns the pid of the program itself, because every wrapper calls exec.
     pub fn pid(&self) -> i32 {
         self.pid.as_raw_nonzero().get()
     }
@@ -72,12 +71,12 @@ impl Proc {
         kill_process(self.pid, signal).with_context(|| format!("signal {signal:?} to {}", self.name))
     }
 
-    /// SIGKILL; returns at once.
+    /// Sends SIGKILL without waiting.
     pub fn kill(&self) -> Result<()> {
         self.signal(Signal::KILL)
     }
 
-    /// Whether it has ended (and is reaped).
+    /// Returns whether the process has exited, and reaps it if so.
     pub fn ended(&self) -> bool {
         let ended = lock(&self.child).try_wait().map_or(true, |status| status.is_some());
         if ended {
@@ -86,20 +85,20 @@ impl Proc {
         ended
     }
 
-    /// Waits until it has ended.
+    /// Waits until the process has exited.
     pub async fn wait_end(&self, within: Duration) -> Result<()> {
-        crate::wait::until(&format!("{} to end", self.name), within, async || self.ended().then_some(()))
+        crate::wait::until(&format!("{} to exit", self.name), within, async || self.ended().then_some(()))
             .await
     }
 
-    /// Waits until the kernel shows it stopped: the proof that SIGSTOP took.
+    /// Waits until the kernel shows the process as stopped, which proves that SIGSTOP took effect.
     pub async fn wait_stopped(&self) -> Result<()> {
         let what = format!("{} to be stopped", self.name);
         crate::wait::until(&what, Duration::from_secs(5), async || (self.state() == Some('T')).then_some(()))
             .await
     }
 
-    /// The state letter of `/proc/PID/stat`.
+    /// Returns the state letter from `/proc/PID/stat`.
     pub fn state(&self) -> Option<char> {
         stat(self.pid()).map(|(state, _)| state)
     }
@@ -115,7 +114,7 @@ impl Drop for Proc {
     }
 }
 
-/// Runs a short command to its end and gives its standard output; its error text on failure.
+/// Runs a short command and returns its standard output. On failure the error holds its standard error.
 pub fn run(program: impl AsRef<OsStr>, args: &[&str]) -> Result<String> {
     let name = Path::new(program.as_ref()).file_name().unwrap_or_default().to_string_lossy().into_owned();
     let output = Command::new(program.as_ref())
@@ -129,7 +128,7 @@ pub fn run(program: impl AsRef<OsStr>, args: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Kills every child that is still alive; for the end of an interrupted run.
+/// Kills every child that is still alive, for example after an interrupted run.
 pub fn kill_all() {
     let pids: Vec<i32> = live().iter().copied().collect();
     for pid in &pids {
@@ -141,14 +140,14 @@ pub fn kill_all() {
     }
 }
 
-/// SIGKILL to a pid that is known to be a child of some rig run.
+/// Sends SIGKILL to a pid that is known to be a child of a harness process.
 pub fn kill_pid(pid: i32) {
     if let Some(pid) = Pid::from_raw(pid) {
         let _ = kill_process(pid, Signal::KILL);
     }
 }
 
-/// State letter and start time (clock ticks since boot) of a process.
+/// Returns the state letter and start time (clock ticks since boot) of a process.
 pub fn stat(pid: i32) -> Option<(char, u64)> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name, in parentheses, may hold anything; fields are counted after it.
@@ -157,7 +156,7 @@ pub fn stat(pid: i32) -> Option<(char, u64)> {
     Some((fields.first()?.chars().next()?, fields.get(19)?.parse().ok()?))
 }
 
-/// A number from a `status` file of /proc; KiB where it is a size.
+/// Reads a number from a `status` file in /proc. Sizes are in KiB.
 pub fn status_number(file: &str, key: &str) -> Result<f64> {
     let text = std::fs::read_to_string(file)?;
     let values = || text.lines().filter_map(|line| line.split_once(':'));
@@ -168,7 +167,8 @@ pub fn status_number(file: &str, key: &str) -> Result<f64> {
 
 type Spawned = (Command, mpsc::Sender<io::Result<Child>>);
 
-/// Children are started by one thread that never ends: the parent-death signal follows the *thread* that forked.
+/// The thread that starts all children. It never exits, because the parent-death signal follows the *thread*
+/// that forked.
 static SPAWNER: LazyLock<Mutex<mpsc::Sender<Spawned>>> = LazyLock::new(|| {
     let (sender, receiver) = mpsc::channel::<Spawned>();
     std::thread::spawn(move || {

@@ -1,18 +1,18 @@
-//! The `quorate` binary under test: built before it is used, and named by commit in every record.
+//! The `quorate` binary under test. It is built before use, and every record names its commit.
 
 use crate::{paths, process, rig_error::rig_failure};
 use anyhow::Result;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Names a binary to test instead of the one built here, e.g. an older release, or what a long batch began with. A file
-/// beside it with the extension `commit` says where it comes from.
+/// Environment variable that names a binary to test instead of building one, such as an older release. A file
+/// next to it with the extension `commit` gives its commit.
 const GIVEN: &str = "QUORATE_CHAOS_BINARY";
 
-/// Names the binary of an earlier release, for scenarios in which one takes the place of the other.
+/// Environment variable that names the binary of an earlier release, for upgrade scenarios.
 const PREVIOUS: &str = "QUORATE_CHAOS_PREVIOUS";
 
-/// The earlier release, where one was given.
+/// Returns the binary of the earlier release, if one was given.
 pub fn previous() -> Option<PathBuf> {
     std::env::var_os(PREVIOUS).map(PathBuf::from)
 }
@@ -20,7 +20,6 @@ pub fn previous() -> Option<PathBuf> {
 /// A built binary.
 #[derive(Clone, Debug)]
 pub struct Product {
-    /// The program.
     pub program: PathBuf,
     /// Short commit, `-dirty` appended when the checkout has changes.
     pub commit: String,
@@ -28,15 +27,15 @@ pub struct Product {
     pub profile: &'static str,
 }
 
-/// Which build.
+/// The build options of the binary.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Build {
-    /// The release profile.
+    /// Whether to use the release profile.
     pub release: bool,
 }
 
 impl Build {
-    /// Builds the binary and puts it aside, so that a later build does not replace it while it runs.
+    /// Builds the binary and copies it aside, so that a later build does not replace it while it runs.
     pub fn make(self) -> Result<Product> {
         if std::env::var_os(GIVEN).is_some() {
             return self.found();
@@ -54,16 +53,16 @@ impl Build {
         }
         let program = self.program();
         std::fs::create_dir_all(paths::runs().join("bin"))?;
-        // Renamed into place: another rig may be running the old one.
+        // Rename into place, because another harness process may be running the old binary.
         let part = program.with_extension(format!("{}.part", std::process::id()));
         std::fs::copy(paths::target().join(profile).join("quorate"), &part)?;
         std::fs::rename(&part, &program)?;
-        // A long batch is named by what it runs, whatever becomes of the checkout meanwhile.
+        // Store the commit with the binary, because the checkout may change during a long batch.
         std::fs::write(program.with_extension("commit"), commit())?;
         self.found()
     }
 
-    /// What `make` built, without building: inside a namespace there is no network for cargo.
+    /// Returns the binary that `make` built, without building: cargo has no network inside a namespace.
     pub fn found(self) -> Result<Product> {
         if let Some(given) = std::env::var_os(GIVEN) {
             let program = PathBuf::from(given);

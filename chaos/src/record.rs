@@ -1,4 +1,4 @@
-//! What a run leaves: one JSON object with stable keys.
+//! The record of a run: one JSON object with stable keys.
 
 use crate::{depth::Depth, flavor::Flavor};
 use serde::Serialize;
@@ -7,23 +7,23 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// A new primary was made, or a switchover done.
+    /// A failover or switchover produced a new primary.
     Recovered,
     /// Nothing was changed.
     Nothing,
-    /// Quorate refused, and said why.
+    /// Quorate refused and gave a reason.
     Refused,
     /// A recovery began and was cancelled.
     Cancelled,
-    /// A recovery failed, or none came where one was due.
+    /// A recovery failed, or an expected recovery did not happen.
     Failed,
-    /// This machine does not offer what the scenario needs.
+    /// This machine lacks something that the scenario needs.
     Skipped,
-    /// The rig could not do its part: no result about Quorate.
+    /// The harness itself failed, so the run says nothing about Quorate.
     RigFailed,
 }
 
-/// One run. Times are milliseconds from the moment of the fault; null when they did not occur.
+/// The result of one run. Times are milliseconds since the fault, and null if the event did not occur.
 #[derive(Clone, Debug, Serialize)]
 pub struct Record {
     /// Scenario name.
@@ -34,66 +34,66 @@ pub struct Record {
     pub nodes: u64,
     /// Number of the run, from 1.
     pub run: u64,
-    /// Whether the fault was seen to be in place.
+    /// Whether the harness confirmed that the fault took effect.
     pub fault_installed: bool,
-    /// How it ended.
     pub outcome: Outcome,
-    /// A node first said so.
+    /// When a node first reported the failure.
     pub detected_ms: Option<f64>,
-    /// The recovery was committed.
+    /// When the start of the recovery was committed.
     pub started_ms: Option<f64>,
-    /// Another server first accepted writes (looked at every 5 ms).
+    /// When another server first became writable (polled every 5 ms).
     pub writable_ms: Option<f64>,
     /// The client's first acknowledged write on another server; for `switchover` its longest gap.
     pub first_write_ms: Option<f64>,
-    /// Every other surviving server replicates from the new primary.
+    /// When all other surviving servers replicated from the new primary.
     pub repointed_ms: Option<f64>,
     /// Acknowledged writes.
     pub acked_writes: usize,
-    /// Those missing on the server that is primary at the end.
+    /// Acknowledged writes that are missing on the final primary.
     pub lost_acked_writes: usize,
     /// How long two servers acknowledged writes at the same time.
     pub double_primary_ms: f64,
-    /// The same by the servers' binlogs: writes that no client heard of included.
+    /// How long two servers committed writes at the same time according to their binlogs, including
+    /// unacknowledged writes.
     pub double_binlog_ms: f64,
-    /// Recoveries in the group's record.
+    /// Number of recoveries that the group recorded.
     pub recoveries: usize,
-    /// Promises broken, in words.
+    /// Descriptions of the broken promises.
     pub violations: Vec<String>,
     /// The run failed because something did not happen in time.
     pub deadline_missed: bool,
-    /// Why it ended so.
+    /// Explanation of the outcome.
     pub reason: String,
     /// Which of the scenario's variants this was, e.g. the step at which the leader died.
     pub variant: String,
-    /// Of the lost ones: acknowledged by an old primary after the new one had acknowledged its first.
+    /// Lost writes that an old primary acknowledged after the new one had acknowledged its first.
     pub stray_acked_writes: usize,
     /// From the return of the old primary to the last write it acknowledged.
     pub returned_acks_ms: Option<f64>,
     /// The seed that repeats this run's choices.
     pub seed: u64,
-    /// Options of the first primary, but for those that say who and where it is.
+    /// Options of the first primary, except for its identity and address.
     pub server_options: Vec<String>,
     /// Commit of the quorate binary.
     pub commit: String,
-    /// Its cargo profile.
+    /// Cargo profile of the binary.
     pub profile: String,
-    /// How much was written down.
+    /// How much evidence was collected.
     pub evidence: Depth,
     /// Whether the nodes had TLS on both ports.
     pub tls: bool,
-    /// Checks that could not judge, and why. Any entry fails the run.
+    /// Checks that could not run, and why. Any entry fails the run.
     pub unchecked: Vec<String>,
-    /// What is no violation and worth telling.
+    /// Observations that are not violations.
     pub notes: Vec<String>,
-    /// Most resident memory that a node was seen to have.
+    /// Peak resident memory of any node.
     pub node_rss_mib: u64,
-    /// Where the run's artefacts are, beside this record's file.
+    /// Directory of the run's artefacts, relative to the file of records.
     pub artefacts: Option<String>,
 }
 
 impl Record {
-    /// A record of a run that has not ended yet.
+    /// Returns the record of a run that has not ended yet.
     pub fn begin(scenario: &str, flavor: Flavor, nodes: u64, run: u64, seed: u64) -> Record {
         Record {
             scenario: scenario.to_string(),
@@ -131,13 +131,13 @@ impl Record {
         }
     }
 
-    /// The outcome's name.
+    /// Returns the outcome as it is spelled in JSON.
     pub fn outcome_name(&self) -> String {
         let name = serde_json::to_value(self.outcome).ok();
         name.and_then(|v| v.as_str().map(str::to_string)).unwrap_or_default()
     }
 
-    /// One line for people.
+    /// Returns the result line, followed by any violations.
     pub fn line(&self) -> String {
         let ms =
             |name: &str, t: Option<f64>| t.map_or_else(|| format!("{name} -"), |t| format!("{name} {t:.0}"));

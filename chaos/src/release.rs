@@ -1,12 +1,12 @@
-//! What is said to a server, in the words of its release. The rig and the live tests (`tests/live`) write statements and
-//! options as the newest MySQL has them; an older one is spoken to in its own.
+//! Translates statements and options for older server versions. The harness and the live tests (`tests/live`)
+//! write them in the syntax of the newest MySQL.
 
-/// Which server a program is.
+/// The flavor and version of a server program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// MariaDB, else MySQL.
+    /// Whether it is MariaDB rather than MySQL.
     pub is_mariadb: bool,
-    /// Of `8.0.40`: 8, 0, 40.
+    /// Major, minor and patch version.
     pub number: [u32; 3],
 }
 
@@ -17,11 +17,11 @@ impl std::fmt::Display for Release {
     }
 }
 
-/// The newest words, and an older release's; longer ones first, where one holds another.
+/// Pairs of newest and older spelling. Where one spelling contains another, the longer comes first.
 type Words = &'static [(&'static str, &'static str)];
 
-/// MySQL 8.0 is run as a shop has it that came from 5.7: the plug-ins of semi-sync under their old names, accounts with
-/// `mysql_native_password`.
+/// MySQL 8.0 is configured like an installation upgraded from 5.7: semi-sync plugins under their old names,
+/// and accounts with `mysql_native_password`.
 const BEFORE_8_4: Words = &[
     ("RESET BINARY LOGS AND GTIDS", "RESET MASTER"),
     ("SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"),
@@ -45,7 +45,7 @@ const BEFORE_8_0_26: Words = &[
 ];
 
 impl Release {
-    /// From what `--version` prints.
+    /// Parses the output of `--version`.
     pub fn read(text: &str) -> Option<Release> {
         let version = text.split_whitespace().skip_while(|word| *word != "Ver").nth(1)?;
         let mut parts = version.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().ok());
@@ -53,7 +53,7 @@ impl Release {
         Some(Release { is_mariadb: text.contains("MariaDB"), number })
     }
 
-    /// A statement or an option, as this release understands it.
+    /// Translates a statement or option into this version's syntax.
     pub fn words(&self, text: &str) -> String {
         let older = |than: [u32; 3]| !self.is_mariadb && self.number < than;
         let lists = [([8, 4, 0], BEFORE_8_4), ([8, 0, 30], BEFORE_8_0_30), ([8, 0, 26], BEFORE_8_0_26)];

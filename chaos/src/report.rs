@@ -1,6 +1,7 @@
-//! `cargo chaos report`: a page that tells what happened in each run, from the artefacts beside its record.
+//! `cargo chaos report`: an HTML page that shows what happened in each run, built from the run's artefacts.
 //!
-//! The page is one file: no script, nothing fetched. A run whose artefacts are gone is told by its record alone.
+//! The page is a single file without scripts or external resources. If a run's artefacts are gone, only its
+//! record is shown.
 
 mod html;
 mod page;
@@ -13,12 +14,12 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// `cargo chaos report`.
+/// Arguments of `cargo chaos report`.
 #[derive(Args)]
 pub struct ReportArgs {
-    /// A file of records, as `--json` writes it, or a directory of a run or of several, e.g. target/chaos/failed
+    /// A file written by `--json`, or the directory of one or more runs, such as target/chaos/failed
     path: PathBuf,
-    /// The page; next to PATH unless told
+    /// HTML file to write [default: PATH with the extension .html]
     #[arg(short, long)]
     output: Option<PathBuf>,
 }
@@ -27,26 +28,26 @@ pub struct ReportArgs {
 pub fn command(args: &ReportArgs) -> Result<u8> {
     let stories = if args.path.is_dir() { in_directory(&args.path)? } else { of_records(&args.path)? };
     if stories.is_empty() {
-        return Err(rig_failure(format!("no run is told in {}", args.path.display())));
+        return Err(rig_failure(format!("no runs found in {}", args.path.display())));
     }
     let output = args.output.clone().unwrap_or_else(|| args.path.with_extension("html"));
     let title = args.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     std::fs::write(&output, page::page(&title, &stories)).with_context(|| output.display().to_string())?;
-    println!("{} runs in {}", stories.len(), output.display());
+    println!("wrote a report of {} runs to {}", stories.len(), output.display());
     Ok(0)
 }
 
-/// The stories of an array of records; of one whose artefacts are gone, what the record itself says.
+/// Loads the trace of each record in `file`. If a run's artefacts are gone, its trace holds only the record.
 fn of_records(file: &Path) -> Result<Vec<Value>> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
     let records: Vec<Value> = serde_json::from_str(&text).context("not a file of records")?;
     let dir = file.parent().unwrap_or(Path::new(""));
-    let told = records.into_iter().map(|record| {
+    let traces = records.into_iter().map(|record| {
         let artefacts = record["artefacts"].as_str().map(|artefacts| dir.join(artefacts));
-        let story = artefacts.and_then(|artefacts| read(&artefacts).ok());
-        story.unwrap_or_else(|| json!({"record": record}))
+        let trace = artefacts.and_then(|artefacts| read(&artefacts).ok());
+        trace.unwrap_or_else(|| json!({"record": record}))
     });
-    Ok(told.collect())
+    Ok(traces.collect())
 }
 
 fn in_directory(dir: &Path) -> Result<Vec<Value>> {
@@ -66,7 +67,7 @@ fn read(dir: &Path) -> Result<Value> {
     serde_json::from_str(&text).with_context(|| file.display().to_string())
 }
 
-/// The name of a run, for headings.
+/// Returns the name of a run, for headings.
 fn name(record: &Value) -> String {
     let text = |key: &str| record[key].as_str().unwrap_or_default().to_owned();
     let variant = text("variant");
@@ -74,7 +75,7 @@ fn name(record: &Value) -> String {
     format!("{}{variant}, {}, run {}", text("scenario"), text("flavor"), record["run"])
 }
 
-/// Whether a promise was broken, or the run says nothing, as far as the record alone tells.
+/// Returns the CSS class of a run, judged from its record alone: failed, without a result, or passed.
 fn class(record: &Value) -> &'static str {
     let broken = record["violations"].as_array().is_some_and(|violations| !violations.is_empty());
     match record["outcome"].as_str() {
@@ -91,7 +92,7 @@ mod tests {
     use crate::{flavor::Flavor, record::Record};
 
     #[test]
-    fn a_directory_and_a_file_tell_the_same() {
+    fn runs_are_read_from_a_file_or_a_directory() {
         let dir = std::env::temp_dir().join(format!("quorate-report-{}", std::process::id()));
         let runs = dir.join("runs.json.d").join("kill-primary-mysql-1");
         std::fs::create_dir_all(&runs).unwrap();

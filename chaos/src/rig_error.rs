@@ -1,13 +1,15 @@
-//! Failures of the rig itself. They are never a result about Quorate: exit code 2, outcome `rig-failed` or `skipped`.
+//! Failures of the harness itself. They say nothing about Quorate: exit code 2, outcome `rig-failed` or
+//! `skipped`.
 
 use std::fmt;
 
-/// Why the rig could not do its part.
+/// Why the harness could not run a test.
 #[derive(Debug)]
 pub enum RigError {
-    /// Something the rig needs is broken: a flavour cannot be installed, a fault did not take.
+    /// Something that the harness needs is broken: a server cannot be installed, or a fault did not take
+    /// effect.
     Failed(String),
-    /// This machine does not offer what the scenario needs.
+    /// This machine lacks something that the scenario needs.
     Skipped(String),
 }
 
@@ -22,7 +24,7 @@ impl fmt::Display for RigError {
 
 impl std::error::Error for RigError {}
 
-/// A rig failure as an `anyhow` error.
+/// Returns a harness failure as an `anyhow` error.
 pub fn rig_failure(why: impl Into<String>) -> anyhow::Error {
     RigError::Failed(why.into()).into()
 }

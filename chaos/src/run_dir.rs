@@ -1,12 +1,12 @@
-//! The directory of one rig process: data, logs, and the pids of its children, so that a later run can clean up
-//! after one that was killed with SIGKILL.
+//! The working directory of one harness process. It holds data, logs and the pids of its children, so that a
+//! later run can clean up after one that was killed with SIGKILL.
 
 use crate::{paths, process};
 use anyhow::{Context, Result};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// Removed when dropped, unless kept.
+/// The working directory. It is removed when dropped, unless `--keep` was given.
 pub struct RunDir {
     dir: PathBuf,
     sockets: PathBuf,
@@ -14,12 +14,12 @@ pub struct RunDir {
 }
 
 impl RunDir {
-    /// Makes the directory, after sweeping what dead runs left.
+    /// Creates the directory, after cleaning up what dead runs left behind.
     pub fn create(keep: bool) -> Result<RunDir> {
         sweep();
         let me = std::process::id();
         let dir = paths::runs().join(format!("run-{me}"));
-        // A Unix socket's path may hold 107 bytes; a checkout may lie deep.
+        // The path of a Unix socket is limited to 107 bytes, and the checkout's path may be long.
         let sockets = std::env::temp_dir().join(format!("quorate-chaos-{me}"));
         for d in [&dir, &sockets] {
             let _ = std::fs::remove_dir_all(d);
@@ -33,17 +33,17 @@ impl RunDir {
         Ok(RunDir { dir, sockets, keep })
     }
 
-    /// Where data and logs of this process go.
+    /// Returns the directory for data and logs.
     pub fn path(&self) -> &Path {
         &self.dir
     }
 
-    /// A short directory for Unix sockets.
+    /// Returns a directory with a short path, for Unix sockets.
     pub fn sockets(&self) -> &Path {
         &self.sockets
     }
 
-    /// Notes a child, for the sweeper.
+    /// Records a child's pid, so that a later run can kill it.
     pub fn register(&self, pid: i32) {
         let started = process::stat(pid).map_or(0, |(_, start)| start);
         if let Ok(mut file) = std::fs::File::options().create(true).append(true).open(self.dir.join("pids")) {
@@ -51,7 +51,7 @@ impl RunDir {
         }
     }
 
-    /// Whether data and logs stay after the run.
+    /// Returns whether data and logs are kept after the run.
     pub fn is_kept(&self) -> bool {
         self.keep
     }
@@ -71,7 +71,7 @@ impl Drop for RunDir {
     }
 }
 
-/// Kills and removes what runs left whose owner is gone.
+/// Kills the children and removes the directories of harness processes that no longer exist.
 fn sweep() {
     for entry in std::fs::read_dir(paths::runs()).into_iter().flatten().flatten() {
         let dir = entry.path();
@@ -99,7 +99,7 @@ fn sweep() {
     }
 }
 
-/// The same process, not another one with its pid.
+/// Returns whether the process still runs. The start time guards against a reused pid.
 fn is_alive(pid: u64, started: u64) -> bool {
     started != 0 && process::stat(pid as i32).is_some_and(|(state, start)| start == started && state != 'Z')
 }

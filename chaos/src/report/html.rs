@@ -1,6 +1,6 @@
-//! Text into HTML.
+//! Helpers for formatting HTML.
 
-/// Text between tags or in a quoted attribute.
+/// Escapes text for use between tags or in a quoted attribute.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -15,7 +15,7 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
-/// Milliseconds for people.
+/// Formats milliseconds for display.
 pub fn ms(at: f64) -> String {
     match at.abs() {
         size if size >= 10_000.0 => format!("{:.2} s", at / 1000.0),
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_of_a_text_is_markup() {
+    fn text_is_escaped_and_times_are_formatted() {
         assert_eq!(escape("<b a=\"1\">&"), "&lt;b a=&quot;1&quot;&gt;&amp;");
         assert_eq!(
             (ms(1.25), ms(-250.4), ms(12_345.0)),

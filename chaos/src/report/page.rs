@@ -1,4 +1,4 @@
-//! The page: a table of all runs, then each with its drawing and everything that happened, in order.
+//! The report page: a table of all runs, then each run's timeline and its events in order.
 
 use super::{
     class,
@@ -10,14 +10,14 @@ use super::{
 use serde_json::Value;
 use std::fmt::Write as _;
 
-/// Sorts of lines, and what they are.
+/// The categories of lines, with their labels.
 const SORTS: [(&str, &str); 7] = [
-    ("rig", "what the rig did"),
-    ("verdict", "what nodes say"),
+    ("rig", "harness actions"),
+    ("verdict", "node verdicts"),
     ("log", "log entries"),
     ("step", "steps"),
     ("sql", "statements"),
-    ("server", "what servers are"),
+    ("server", "server states"),
     ("client", "acknowledged writes"),
 ];
 
@@ -33,19 +33,20 @@ tr.k-rig td { color: #c00; font-weight: bold; } tr.k-verdict { color: #850; } tr
 tr.k-server { color: #555; } tr.k-client { color: #36c; } label { margin-right: 1em; }
 ";
 
-/// The whole page.
+/// Renders the whole page.
 pub fn page(title: &str, stories: &[Value]) -> String {
     let mut out = format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>{0}</title><style>{STYLE}{1}</style></head><body>\n<h1>Chaos: {0}</h1>\n",
         escape(title),
         hiding()
     );
-    out += "<p class=\"note\">Times are from the fault. A run passed where it ended as its scenario demands and no checker found a \
-            violation; the exit code of the command that played it has the last word.</p>\n";
-    out += "<p class=\"note\">In the drawings: bars of a node are steps it carried out (green done, orange not); a server's band is green \
-            while ordinary accounts can write there, grey while it is read-only, black while it does not answer; blue is how many writes \
-            it acknowledged; triangles are statements of Quorate that change it. What has no room for its word shows it under the \
-            pointer.</p>\n";
+    out += "<p class=\"note\">Times are relative to the fault. A run passes if it has the outcome that \
+         its scenario expects and no check finds a violation. The exit code of the command that ran \
+         it is authoritative.</p>\n";
+    out += "<p class=\"note\">In the timelines, a node's bars are the steps it executed (green: done, \
+         orange: not done). A server's band is green while it is writable, grey while it is read-only \
+         and black while it does not respond. Blue bars count its acknowledged writes, and triangles \
+         are Quorate's statements that changed it. Hover over any item for details.</p>\n";
     out += &table(stories);
     for (number, story) in stories.iter().enumerate() {
         out += &run(number, story);
@@ -53,7 +54,7 @@ pub fn page(title: &str, stories: &[Value]) -> String {
     out + "</body></html>\n"
 }
 
-/// A box that is not ticked hides its lines: by style sheet, so that the page needs no script.
+/// Returns CSS rules that hide a category when its checkbox is cleared, so that the page needs no script.
 fn hiding() -> String {
     let rule = |(sort, _): &(&str, &str)| {
         format!(".b-{sort}:not(:checked) ~ table tr.k-{sort} {{ display: none; }}\n")
@@ -62,7 +63,7 @@ fn hiding() -> String {
 }
 
 fn table(stories: &[Value]) -> String {
-    let mut out = "<table><tr><th>run</th><th>outcome</th><th>first write</th><th>acknowledged</th><th>lost</th><th>two at once</th><th>violations</th></tr>\n".to_owned();
+    let mut out = "<table><tr><th>run</th><th>outcome</th><th>first write</th><th>acknowledged</th><th>lost</th><th>two primaries</th><th>violations</th></tr>\n".to_owned();
     for (number, story) in stories.iter().enumerate() {
         let record = &story["record"];
         let first = record["first_write_ms"].as_f64().map_or_else(|| "-".into(), ms);
@@ -106,13 +107,13 @@ fn run(number: usize, story: &Value) -> String {
     for unchecked in each(record, "unchecked") {
         let _ = writeln!(
             out,
-            "<li class=\"note\">not judged: {}</li>",
+            "<li class=\"note\">not checked: {}</li>",
             escape(unchecked.as_str().unwrap_or_default())
         );
     }
     out += "</ul>\n";
     if story["servers"].is_null() {
-        return out + "<p class=\"note\">Its artefacts are gone; this is all that the record says.</p>\n";
+        return out + "<p class=\"note\">The run's artefacts are gone, so only its record is shown.</p>\n";
     }
     if let Some(close) = Window::close(story) {
         let _ = writeln!(out, "<p>From the fault to the end of the recovery:</p>{}", svg(story, close));
@@ -123,11 +124,11 @@ fn run(number: usize, story: &Value) -> String {
 
 fn told(lines: &[Line], open: bool) -> String {
     let mut out =
-        format!("<details{}><summary>Everything in order</summary>\n", if open { " open" } else { "" });
+        format!("<details{}><summary>All events in order</summary>\n", if open { " open" } else { "" });
     for (sort, what) in SORTS {
         let _ = writeln!(out, "<input type=\"checkbox\" checked class=\"b-{sort}\"> {what} &nbsp;");
     }
-    out += "<table><tr><th>from the fault</th><th>who</th><th>what</th></tr>\n";
+    out += "<table><tr><th>since the fault</th><th>source</th><th>event</th></tr>\n";
     for Line { at, sort, who, text } in lines {
         let _ = writeln!(
             out,
@@ -147,15 +148,15 @@ mod tests {
 
     #[test]
     fn a_page_needs_nothing_else_and_shows_text_as_text() {
-        let mut told = story();
-        told["record"]["violations"] = json!(["lost <b>3</b>"]);
-        let page = page("a & b", &[told]);
+        let mut trace = story();
+        trace["record"]["violations"] = json!(["lost <b>3</b>"]);
+        let page = page("a & b", &[trace]);
         assert!(page.contains("lost &lt;b&gt;3&lt;/b&gt;") && page.contains("Chaos: a &amp; b"));
         for word in ["<script", "src=", "@import", "url("] {
             assert!(!page.contains(word), "{word}");
         }
         assert!(page.contains("class=\"broken\"") && page.contains("<details open>"));
-        // Every line can be hidden by its box.
+        // Every category can be hidden by its checkbox.
         for (sort, _) in SORTS {
             assert!(
                 page.contains(&format!("class=\"b-{sort}\""))
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_alone_is_told_too() {
+    fn a_record_without_artefacts_is_shown() {
         let alone = json!({"record": {"scenario": "flap", "flavor": "mysql", "run": 1, "outcome": "skipped", "reason": "no root"}});
         let page = page("x", &[alone]);
         assert!(page.contains("no root") && page.contains("artefacts are gone") && !page.contains("<svg"));

@@ -1,31 +1,30 @@
-//! Everything that happened in one run, in order, in words.
+//! Everything that happened in one run, as lines of text in time order.
 
 use super::html::ms;
 use serde_json::Value;
 
-/// A gap in a server's acknowledgements from which on they are told apart.
+/// A longer gap in a server's acknowledgements starts a new period.
 const ACK_GAP_MS: f64 = 300.0;
 
-/// One line.
+/// One line of the event table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
     /// Milliseconds from the fault.
     pub at: f64,
-    /// Of what sort: `rig`, `verdict`, `log`, `step`, `sql`, `server`, `client`.
+    /// Category: `rig`, `verdict`, `log`, `step`, `sql`, `server` or `client`.
     pub sort: &'static str,
-    /// About whom.
+    /// The node, server or log entry that the line is about.
     pub who: String,
-    /// What.
     pub text: String,
 }
 
-/// All lines of a story, in order.
+/// Returns all lines of a run's trace in time order.
 pub fn lines(story: &Value) -> Vec<Line> {
     let mut lines = Vec::new();
     lines.extend(each(story, "rig").map(|rig| Line {
         at: at(rig, "at"),
         sort: "rig",
-        who: "rig".into(),
+        who: "harness".into(),
         text: text(rig, "text"),
     }));
     lines.extend(each(story, "events").map(event));
@@ -47,37 +46,44 @@ pub fn lines(story: &Value) -> Vec<Line> {
     lines
 }
 
-/// The members of a list in the story.
+/// Iterates over the array at `key`.
 pub fn each<'a>(story: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
     story[key].as_array().into_iter().flatten()
 }
 
-/// A time in an object; 0 where there is none.
+/// Returns the time at `key`, or 0 if it is missing.
 pub fn at(value: &Value, key: &str) -> f64 {
     value[key].as_f64().unwrap_or(0.0)
 }
 
-/// A text in an object; empty where there is none.
+/// Returns the string at `key`, or an empty one if it is missing.
 pub fn text(value: &Value, key: &str) -> String {
     value[key].as_str().unwrap_or_default().to_owned()
 }
 
+/// Splits a verdict event such as `node 2 reports DeadPrimary: refused` into the node and its verdict.
+///
+/// Earlier releases write `says` instead of `reports`.
+pub fn parse_verdict(message: &str) -> Option<(u64, &str)> {
+    let (node, rest) = message.strip_prefix("node ")?.split_once(' ')?;
+    let verdict = rest.strip_prefix("reports ").or_else(|| rest.strip_prefix("says "))?;
+    Some((node.parse().ok()?, verdict))
+}
+
 fn event(event: &Value) -> Line {
     let kind = text(event, "kind");
-    let verdict = kind == "verdict";
-    let who = if verdict { String::new() } else { format!("log {}", event["index"]) };
-    let told = text(event, "text");
-    // `node 2 says ...`
-    let (who, told) =
-        match told.strip_prefix("node ").and_then(|rest| rest.split_once(" says ")).filter(|_| verdict) {
-            Some((node, says)) => (format!("node {node}"), format!("says {says}")),
-            None => (who, format!("{kind}: {told}")),
-        };
-    Line { at: at(event, "at"), sort: if verdict { "verdict" } else { "log" }, who, text: told }
+    let is_verdict = kind == "verdict";
+    let who = if is_verdict { String::new() } else { format!("log {}", event["index"]) };
+    let message = text(event, "text");
+    let (who, message) = match parse_verdict(&message).filter(|_| is_verdict) {
+        Some((node, verdict)) => (format!("node {node}"), format!("reports {verdict}")),
+        None => (who, format!("{kind}: {message}")),
+    };
+    Line { at: at(event, "at"), sort: if is_verdict { "verdict" } else { "log" }, who, text: message }
 }
 
 fn statement(statement: &Value) -> Line {
-    let node = statement["node"].as_u64().map_or("nobody known".to_owned(), |node| format!("node {node}"));
+    let node = statement["node"].as_u64().map_or("an unknown node".to_owned(), |node| format!("node {node}"));
     Line {
         at: at(statement, "from"),
         sort: "sql",
@@ -91,19 +97,17 @@ fn statement(statement: &Value) -> Line {
 pub struct Step {
     /// Milliseconds from the fault.
     pub from: f64,
-    /// Its end.
+    /// End, in milliseconds from the fault.
     pub to: f64,
     /// The executing node.
     pub node: u64,
-    /// Its name.
     pub name: String,
-    /// On which server.
     pub server: String,
-    /// How it ended.
     pub outcome: String,
 }
 
-/// The steps of all recoveries. Recorded from the moment at which the executing node began: the start, or its take-over.
+/// Returns the steps of all recoveries. A step's recorded time is relative to when its node started or took
+/// over the recovery.
 pub fn steps(story: &Value) -> Vec<Step> {
     let of_recovery = |recovery: &Value| -> Vec<Step> {
         let takeovers: Vec<(u64, f64)> = each(story, "events")
@@ -112,7 +116,7 @@ pub fn steps(story: &Value) -> Vec<Step> {
                 Some((text(e, "text").strip_prefix("node ")?.split(' ').next()?.parse().ok()?, at(e, "at")))
             })
             .collect();
-        let tell = |step: &Value| {
+        let to_step = |step: &Value| {
             let node = step["node"].as_u64().unwrap_or_default();
             let taken = takeovers.iter().rev().find(|(by, _)| *by == node).map(|(_, at)| *at);
             let from = taken.unwrap_or_else(|| at(recovery, "started_ms")) + at(step, "at_ms");
@@ -125,23 +129,23 @@ pub fn steps(story: &Value) -> Vec<Step> {
                 outcome: text(step, "outcome"),
             }
         };
-        each(recovery, "steps").map(tell).collect()
+        each(recovery, "steps").map(to_step).collect()
     };
     each(story, "recoveries").flat_map(of_recovery).collect()
 }
 
-/// For each server the stretches in which it acknowledged: a line at the beginning and one at the end.
+/// Returns a line for the start and for the end of each period in which a server acknowledged writes.
 fn acknowledgements(story: &Value) -> Vec<Line> {
     let mut lines = Vec::new();
     for (server, from, to, count) in stretches(story) {
         let line = |at, text| Line { at, sort: "client", who: format!("server {server}"), text };
-        lines.push(line(from, "begins to acknowledge writes".to_owned()));
-        lines.push(line(to, format!("acknowledged its last for a while: {count} in {}", ms(to - from))));
+        lines.push(line(from, "starts acknowledging writes".to_owned()));
+        lines.push(line(to, format!("stops acknowledging writes after {count} in {}", ms(to - from))));
     }
     lines
 }
 
-/// Server, first and last acknowledgement, how many.
+/// Returns the periods of acknowledged writes as (server, first, last, count).
 pub fn stretches(story: &Value) -> Vec<(u64, f64, f64, u64)> {
     let mut stretches: Vec<(u64, f64, f64, u64)> = Vec::new();
     for span in each(story, "acks") {
@@ -160,7 +164,7 @@ pub mod tests {
     use super::*;
     use serde_json::json;
 
-    /// A small failover.
+    /// Returns the trace of a small failover.
     pub fn story() -> Value {
         json!({
             "record": {"scenario": "kill-primary", "flavor": "mysql", "run": 1, "outcome": "recovered", "violations": []},
@@ -171,9 +175,9 @@ pub mod tests {
             "acks": [{"server": 1, "from": -100.0, "to": -60.0, "count": 9}, {"server": 1, "from": -50.0, "to": -1.0, "count": 9},
                      {"server": 2, "from": 95.0, "to": 140.0, "count": 8}],
             "events": [
-                {"at": 5.0, "index": 9, "kind": "verdict", "text": "node 2 says DeadPrimary: refused"},
+                {"at": 5.0, "index": 9, "kind": "verdict", "text": "node 2 reports DeadPrimary: refused"},
                 {"at": 10.0, "index": 10, "kind": "recovery_started", "recovery": 10, "text": "failover 10 started"},
-                {"at": 60.0, "index": 12, "kind": "taken_over", "recovery": 10, "text": "node 2 takes recovery 10 over"}],
+                {"at": 60.0, "index": 12, "kind": "taken_over", "recovery": 10, "text": "node 2 took over recovery 10"}],
             "recoveries": [{"id": 10, "started_ms": 10.0, "steps": [
                 {"node": 1, "step": "fence", "server": "a:1", "at_ms": 1, "ms": 5, "outcome": "refused"},
                 {"node": 2, "step": "drain", "server": "b:2", "at_ms": 3, "ms": 4, "outcome": "done"}]}],
@@ -183,25 +187,25 @@ pub mod tests {
 
     #[test]
     fn it_is_told_in_order() {
-        let told: Vec<String> =
+        let rendered: Vec<String> =
             lines(&story()).iter().map(|l| format!("{} {} {}: {}", l.at, l.sort, l.who, l.text)).collect();
         assert_eq!(
-            told,
+            rendered,
             [
                 "-900 server server 1: is writable",
-                "-100 client server 1: begins to acknowledge writes",
-                "-1 client server 1: acknowledged its last for a while: 18 in 99.0 ms",
-                "0 rig rig: the fault",
+                "-100 client server 1: starts acknowledging writes",
+                "-1 client server 1: stops acknowledging writes after 18 in 99.0 ms",
+                "0 rig harness: the fault",
                 "2 server server 1: is silent",
-                "5 verdict node 2: says DeadPrimary: refused",
+                "5 verdict node 2: reports DeadPrimary: refused",
                 "10 log log 10: recovery_started: failover 10 started",
                 "11 step node 1: fence on a:1 took 5.0 ms: refused",
-                "60 log log 12: taken_over: node 2 takes recovery 10 over",
+                "60 log log 12: taken_over: node 2 took over recovery 10",
                 "63 step node 2: drain on b:2 took 4.0 ms: done",
                 "70 sql server 2: from node 2: STOP REPLICA",
                 "90 server server 2: is writable",
-                "95 client server 2: begins to acknowledge writes",
-                "140 client server 2: acknowledged its last for a while: 8 in 45.0 ms",
+                "95 client server 2: starts acknowledging writes",
+                "140 client server 2: stops acknowledging writes after 8 in 45.0 ms",
             ]
         );
     }

@@ -1,8 +1,8 @@
-//! One run as a drawing: a lane for what the rig did, the log, each node, and each server.
+//! Draws one run as an SVG timeline, with a lane for the harness, the log, each node and each server.
 
 use super::{
     html::{escape, ms},
-    telling::{at, each, steps, text},
+    telling::{at, each, parse_verdict, steps, text},
 };
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -10,22 +10,22 @@ use std::fmt::Write as _;
 const WIDTH: f64 = 1180.0;
 const LEFT: f64 = 110.0;
 const LANE: f64 = 46.0;
-/// The log's lane has rows, so that words do not lie on each other.
+/// Rows in the log's lane, so that labels do not overlap.
 const ROWS: usize = 4;
 const ROW: f64 = 14.0;
 const TOP: f64 = 26.0;
 
-/// Part of the time of a run.
+/// A time range within a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Window {
     /// Milliseconds from the fault.
     pub from: f64,
-    /// The end.
+    /// End, in milliseconds from the fault.
     pub to: f64,
 }
 
 impl Window {
-    /// From before the fault to the end of everything.
+    /// Returns the range from one second before the fault to the end of the run.
     pub fn whole(story: &Value) -> Window {
         let ends =
             ["events", "changes", "rig"].into_iter().flat_map(|key| each(story, key)).map(|v| at(v, "at"));
@@ -34,7 +34,8 @@ impl Window {
         Window { from: -1_000.0, to: to + 200.0 }
     }
 
-    /// From the fault to the first acknowledgement elsewhere and the end of the last recovery, where that is much less.
+    /// Returns the range from the fault until writes have resumed and the last recovery has ended, if that is
+    /// much shorter than the run.
     pub fn close(story: &Value) -> Option<Window> {
         let ended = each(story, "events").filter(|e| e["kind"] == "recovery_ended").map(|e| at(e, "at"));
         let to = ended.chain(story["record"]["first_write_ms"].as_f64()).fold(0.0, f64::max) * 1.1 + 50.0;
@@ -51,7 +52,7 @@ impl Window {
     }
 }
 
-/// The drawing.
+/// Draws the timeline.
 pub fn svg(story: &Value, window: Window) -> String {
     let nodes: Vec<u64> = each(story, "nodes").filter_map(|node| node["id"].as_u64()).collect();
     let servers: Vec<String> =
@@ -64,7 +65,7 @@ pub fn svg(story: &Value, window: Window) -> String {
         "<svg viewBox=\"0 0 {WIDTH} {height}\" width=\"100%\" xmlns=\"http://www.w3.org/2000/svg\" font-family=\"sans-serif\" font-size=\"10\">\n"
     );
     scale(&mut out, window, height);
-    lane(&mut out, "rig", TOP);
+    lane(&mut out, "harness", TOP);
     rig(&mut out, story, window, TOP);
     lane(&mut out, "log", log);
     events(&mut out, story, window, log);
@@ -121,9 +122,9 @@ fn lane(out: &mut String, name: &str, y: f64) {
     let _ = writeln!(out, "<line x1=\"0\" y1=\"{y:.1}\" x2=\"{WIDTH}\" y2=\"{y:.1}\" stroke=\"#eee\"/>");
 }
 
-/// Rows of a lane: a word is put where there is room for it, or left out.
+/// The rows of a lane. A label goes into the first row with room, or is left out.
 struct Rows {
-    /// Where each is free from.
+    /// The x position from which each row is free.
     free: Vec<f64>,
 }
 
@@ -132,7 +133,7 @@ impl Rows {
         Rows { free: vec![f64::MIN; count] }
     }
 
-    /// The row of a mark at `x`, and whether its word has room there.
+    /// Returns the row for an item at `x`, and whether its label fits there.
     fn place(&mut self, x: f64, width: f64) -> (usize, bool) {
         let room = self.free.iter().position(|free| *free <= x);
         let row = room.unwrap_or(self.free.len() - 1);
@@ -143,34 +144,34 @@ impl Rows {
     }
 }
 
-/// About as wide as a word is drawn.
+/// Estimates the drawn width of a label.
 fn width(word: &str) -> f64 {
     word.chars().count() as f64 * 5.8 + 8.0
 }
 
-/// A tick, and a word where there is room; all of it shows under the pointer.
-fn tick(out: &mut String, rows: &mut Rows, (x, top): (f64, f64), colour: &str, word: &str, all: &str) {
-    let (row, fits) = rows.place(x, width(word));
-    let (y, word) = (top + row as f64 * ROW, if fits { word } else { "" });
+/// Draws a tick, its label if that fits, and a tooltip.
+fn tick(out: &mut String, rows: &mut Rows, (x, top): (f64, f64), colour: &str, label: &str, tooltip: &str) {
+    let (row, fits) = rows.place(x, width(label));
+    let (y, label) = (top + row as f64 * ROW, if fits { label } else { "" });
     let _ = writeln!(
         out,
         "<g><title>{}</title><line x1=\"{x:.1}\" y1=\"{:.1}\" x2=\"{x:.1}\" y2=\"{:.1}\" stroke=\"{colour}\" stroke-width=\"2\"/>\
          <text x=\"{:.1}\" y=\"{:.1}\" fill=\"{colour}\">{}</text></g>",
-        escape(all),
+        escape(tooltip),
         y + 2.0,
         y + 14.0,
         x + 3.0,
         y + 11.0,
-        escape(word)
+        escape(label)
     );
 }
 
 fn rig(out: &mut String, story: &Value, window: Window, y: f64) {
     let mut rows = Rows::new(3);
-    for told in each(story, "rig").filter(|told| window.holds(at(told, "at"))) {
-        let said = text(told, "text");
-        let all = format!("{} {said}", ms(at(told, "at")));
-        tick(out, &mut rows, (window.x(at(told, "at")), y), "#c00", &said, &all);
+    for action in each(story, "rig").filter(|action| window.holds(at(action, "at"))) {
+        let label = text(action, "text");
+        let tooltip = format!("{} {label}", ms(at(action, "at")));
+        tick(out, &mut rows, (window.x(at(action, "at")), y), "#c00", &label, &tooltip);
     }
 }
 
@@ -184,13 +185,12 @@ fn events(out: &mut String, story: &Value, window: Window, y: f64) {
 }
 
 fn verdicts_and_steps(out: &mut String, story: &Value, window: Window, node: u64, y: f64) {
-    let mine = format!("node {node} says ");
     let mut rows = Rows::new(1);
     for event in each(story, "events").filter(|e| e["kind"] == "verdict" && window.holds(at(e, "at"))) {
-        let told = text(event, "text");
-        if let Some(says) = told.strip_prefix(&mine) {
-            let word = says.split(':').next().unwrap_or(says);
-            let all = format!("{}: {says}", ms(at(event, "at")));
+        let message = text(event, "text");
+        if let Some((_, verdict)) = parse_verdict(&message).filter(|(reporter, _)| *reporter == node) {
+            let word = verdict.split(':').next().unwrap_or(verdict);
+            let all = format!("{}: {verdict}", ms(at(event, "at")));
             tick(out, &mut rows, (window.x(at(event, "at")), y), "#850", word, &all);
         }
     }
@@ -214,7 +214,7 @@ fn verdicts_and_steps(out: &mut String, story: &Value, window: Window, node: u64
     }
 }
 
-/// What it was seen to be, above that the writes it acknowledged, below the statements it was sent.
+/// Draws a server's state as a band, with its acknowledged writes above and the statements it received below.
 fn server(out: &mut String, story: &Value, window: Window, number: u64, y: f64) {
     let mine: Vec<(f64, String)> = each(story, "changes")
         .filter(|change| change["server"].as_u64() == Some(number))
@@ -277,7 +277,7 @@ mod tests {
     use super::{super::telling::tests::story, *};
 
     #[test]
-    fn everybody_has_a_lane_and_everything_a_mark() {
+    fn every_node_server_and_event_is_drawn() {
         let drawn = svg(&story(), Window::whole(&story()));
         for word in [
             "node 1",
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn words_do_not_lie_on_each_other() {
+    fn labels_do_not_overlap() {
         let mut rows = Rows::new(2);
         assert_eq!(
             (rows.place(0.0, 50.0), rows.place(10.0, 50.0), rows.place(20.0, 9.0)),
@@ -308,11 +308,11 @@ mod tests {
 
     #[test]
     fn the_close_window_ends_after_the_recovery() {
-        let mut told = story();
-        assert_eq!(Window::close(&told), None);
-        told["record"]["first_write_ms"] = 95.0.into();
-        let close = Window::close(&told).unwrap();
-        assert!(close.from < 0.0 && close.to > 95.0 && close.to < Window::whole(&told).to);
-        assert!(!svg(&told, Window { from: 0.0, to: 4.0 }).contains("DeadPrimary"));
+        let mut trace = story();
+        assert_eq!(Window::close(&trace), None);
+        trace["record"]["first_write_ms"] = 95.0.into();
+        let close = Window::close(&trace).unwrap();
+        assert!(close.from < 0.0 && close.to > 95.0 && close.to < Window::whole(&trace).to);
+        assert!(!svg(&trace, Window { from: 0.0, to: 4.0 }).contains("DeadPrimary"));
     }
 }
