@@ -1,4 +1,4 @@
-//! The command line: `cargo chaos VERB`.
+//! The command line: `cargo chaos SUBCOMMAND`.
 
 pub mod play;
 
@@ -33,9 +33,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Real servers, real nodes, faults and checks for Quorate.
+/// Tests Quorate against real MySQL and MariaDB servers with injected faults.
 ///
-/// Exit codes: 0 each run ended as its scenario demands, 1 a violation, 2 the rig failed or skipped, 130 interrupted.
+/// Exit codes: 0 every run had its expected outcome, 1 a violation, 2 the harness failed or skipped a run,
+/// 130 interrupted.
 #[derive(Parser)]
 #[command(name = "cargo chaos", bin_name = "cargo chaos", disable_version_flag = true)]
 struct Cli {
@@ -45,31 +46,31 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Bring MySQL, MariaDB and the network tools under target/, without root
+    /// Install MySQL, MariaDB and the network tools under target/, without root
     Install {
-        /// Only this flavour
+        /// Install only this flavor
         #[arg(long)]
         flavor: Option<Flavor>,
-        /// Write chaos/servers.lock anew from today's packages
+        /// Regenerate chaos/servers.lock from the current packages
         #[arg(long)]
         write_lock: bool,
-        /// Only MariaDB 11.8, which nothing uses unless it is told to
+        /// Install only MariaDB 11.8, which is used if QUORATE_MARIADBD points to it
         #[arg(long)]
         mariadb_11_8: bool,
     },
-    /// Show every scenario, what it needs and how it must end
+    /// List the scenarios with their requirements and expected outcomes
     List,
-    /// Play a scenario
+    /// Run a scenario
     Run(RunArgs),
-    /// Stop the executing leader before and after each step of a recovery, in every way
+    /// Kill or freeze the leader before and after each step of a recovery
     KillMatrix(KillMatrixArgs),
-    /// Play scenarios at random for some time
+    /// Run randomly chosen scenarios for a given time
     Suite(SuiteArgs),
-    /// Write an HTML page that tells what happened
+    /// Write an HTML report of earlier runs
     Report(ReportArgs),
-    /// Start a topology and a group, print the commands to try, and wait for Ctrl-C
+    /// Start servers and Quorate nodes, print commands to try, and wait for Ctrl-C
     Up(StageArgs),
-    /// One failover from beginning to end, told as it happens
+    /// Demonstrate one failover from beginning to end
     Demo {
         #[command(flatten)]
         stage: StageArgs,
@@ -77,39 +78,39 @@ enum Verb {
         #[arg(long)]
         keep: bool,
     },
-    /// Measure CPU and memory of nodes that only watch
+    /// Measure the CPU and memory use of idle nodes
     Cost {
         #[command(flatten)]
         stage: StageArgs,
-        /// Clusters to watch, each of one primary and its replicas
+        /// Number of clusters to monitor
         #[arg(long, default_value_t = 1)]
         clusters: usize,
-        /// How long
+        /// Duration of the measurement
         #[arg(long, default_value_t = 45)]
         seconds: u64,
     },
-    /// Nodes under load: streams by the thousand, rude and broken clients, floods, and a failover meanwhile
+    /// Overload a node with streams, misbehaving clients and floods, and fail over meanwhile
     Load {
         #[command(flatten)]
         stage: StageArgs,
-        /// Streams of events
+        /// Number of event streams to open
         #[arg(long, default_value_t = 10_000)]
         watchers: usize,
-        /// How long each attack goes on
+        /// Duration of each kind of load
         #[arg(long, default_value_t = 15)]
         seconds: u64,
     },
-    /// Play seeds of the simulation: the real core and actors in a world of their own (docs/testing.md)
+    /// Run the deterministic simulation (docs/testing.md)
     Sim(SimArgs),
-    /// Make each planted mistake and see that a check of the simulation or a test catches it (docs/testing.md)
+    /// Inject each known bug and verify that the simulation or a test catches it (docs/testing.md)
     Mutants(MutantsArgs),
-    /// Judge states of servers that another tool describes: cases as in tests/cases
+    /// Analyze server states from case files in the format of tests/cases
     Case(CaseArgs),
-    /// Explore the life of a recovery exhaustively, as far as it is told (docs/testing.md)
+    /// Model-check a recovery up to a given depth (docs/testing.md)
     Model(ModelArgs),
-    /// Examine the rig itself, without Quorate
+    /// Test the harness itself, without Quorate
     Selftest {
-        /// Only this flavour
+        /// Test only this flavor
         #[arg(long)]
         flavor: Option<Flavor>,
     },
@@ -117,28 +118,28 @@ enum Verb {
 
 #[derive(Args)]
 pub struct StageArgs {
-    /// Only this flavour (`up` and `demo`: MySQL unless told)
+    /// Use only this flavor [default: both; MySQL for `up`, `demo`, `cost` and `load`]
     #[arg(long)]
     flavor: Option<Flavor>,
-    /// Nodes of the group
+    /// Number of Quorate nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]
     nodes: u64,
-    /// Replicas of the primary
+    /// Number of direct replicas of the primary
     #[arg(long, default_value_t = 3)]
     replicas: usize,
-    /// Further replicas below the first replica
+    /// Number of second-tier replicas under the first replica
     #[arg(long, default_value_t = 0)]
     below_first: usize,
-    /// Semi-sync, waiting for this many acknowledgements
+    /// Enable semi-sync and wait for this many acknowledgements
     #[arg(long)]
     semi_sync: Option<u32>,
     /// Servers flush on each commit and have performance_schema on
     #[arg(long)]
     durable: bool,
-    /// Heartbeat period of the replicas, in seconds; the server's default would be 30
+    /// Replication heartbeat period in seconds (the server's own default is 30)
     #[arg(long, default_value_t = 0.5)]
     heartbeat: f64,
-    /// The replicas' net time-out, in seconds; the server's default is 60
+    /// `replica_net_timeout` in seconds (the server's default is 60)
     #[arg(long)]
     net_timeout: Option<u32>,
     /// Build and use the release profile
@@ -164,7 +165,7 @@ impl StageArgs {
     }
 }
 
-/// See `Cli` for the exit codes.
+/// Runs the command line. See `Cli` for the exit codes.
 pub fn main() -> ExitCode {
     match dispatch(Cli::parse().verb) {
         Ok(code) => ExitCode::from(code),
@@ -185,7 +186,7 @@ fn dispatch(verb: Verb) -> Result<u8> {
             for scenario in Scenario::all() {
                 let needs = if scenario.needs.namespaces { " (needs namespaces)" } else { "" };
                 let ends: Vec<String> = scenario.ends.iter().map(|end| format!("{end:?}")).collect();
-                println!("{:<29} {}; ends {}{needs}", scenario.name, scenario.about, ends.join(" or "));
+                println!("{:<29} {}; expects {}{needs}", scenario.name, scenario.about, ends.join(" or "));
             }
             Ok(0)
         }
@@ -239,7 +240,7 @@ fn examine(flavors: &[Flavor]) -> Result<u8> {
     to_the_end(&run, selftest::run(&run, flavors, partitions)).map(|()| 0)
 }
 
-/// Runs to the end or to the first SIGINT or SIGTERM; either way nothing of the rig is left behind.
+/// Runs `work` until it finishes or until SIGINT or SIGTERM, and stops all child processes either way.
 pub fn to_the_end<T>(run: &RunDir, work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(async {
@@ -252,7 +253,7 @@ pub fn to_the_end<T>(run: &RunDir, work: impl Future<Output = Result<T>>) -> Res
         }
     });
     process::kill_all();
-    // Not waited for: a command line that still hangs is bounded by its own time-out.
+    // Do not wait: a `quorate` command that still hangs has its own timeout.
     runtime.shutdown_background();
     match outcome? {
         Some(done) => Ok(done),

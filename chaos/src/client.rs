@@ -1,12 +1,15 @@
-//! The independent clients: each write is a row with a new id, and each acknowledgement is remembered.
+//! Database clients that are independent of Quorate. Each write inserts a row with a new id, and each
+//! acknowledgement is recorded.
 //!
-//! - The *quick* one writes every 5 ms to the server that acknowledged last. One task a server: when that one fails, every
-//!   task tries its own until one says yes.
-//! - With full evidence, two *roamers* beside it, each by itself: on to the next server whenever one fails.
-//! - And a *stubborn* one for each server, which writes to it whatever happens, as a client that missed every failover.
-//!   `pin` makes one of them as quick as the first.
+//! - The main client writes every 5 ms to the server that acknowledged last. It has one task per server; when
+//!   a
+//!   write fails, every task tries its own server until one succeeds.
+//! - With full evidence, two roaming clients each move to the next server whenever a write fails.
+//! - With full evidence, each server also has a fixed client that never moves, like an application that
+//!   missed the
+//!   failover. `pin` makes the main client do the same for one server, at its higher rate.
 //!
-//! A write without an answer is unknown, never counted as acknowledged.
+//! A write without a response has an unknown outcome and never counts as acknowledged.
 
 use crate::{depth::Depth, server::Server, topology::Topology};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
@@ -15,15 +18,15 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Between two writes of the quick one.
+/// Write interval of the main client.
 const QUICK: Duration = Duration::from_millis(5);
-/// Of a roamer.
+/// Write interval of a roaming client.
 const ROAMING: Duration = Duration::from_millis(25);
-/// Of a stubborn one.
+/// Write interval of a fixed client.
 const STUBBORN: Duration = Duration::from_millis(50);
-/// How many roam.
+/// Number of roaming clients.
 const ROAMERS: usize = 2;
-/// After this a write or a connect counts as failed and its connection is dropped.
+/// Timeout of a write or connection attempt, after which the connection is dropped.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 /// One acknowledged write.
@@ -33,13 +36,13 @@ pub struct Ack {
     pub id: i64,
     /// Number of the server that acknowledged it.
     pub server: usize,
-    /// When it was sent.
+    /// When the client sent the write.
     pub sent: Instant,
     /// When the acknowledgement came.
     pub at: Instant,
 }
 
-/// Running clients. Dropping it ends their tasks.
+/// The running clients. Dropping this stops their tasks.
 pub struct Client {
     shared: Arc<Shared>,
     tasks: JoinSet<()>,
@@ -49,9 +52,9 @@ pub struct Client {
 struct Shared {
     acks: Mutex<Vec<Ack>>,
     next_id: AtomicI64,
-    /// Number of the server in use by the quick one; 0 while searching.
+    /// Number of the server that the main client uses; 0 while it searches.
     current: AtomicUsize,
-    /// Number of the server written to in any case; 0 for none.
+    /// Number of the server that the main client also keeps writing to; 0 for none.
     pinned: AtomicUsize,
     resting: AtomicBool,
     stop: AtomicBool,
@@ -80,22 +83,22 @@ impl Client {
         Client { shared, tasks }
     }
 
-    /// Every acknowledgement so far.
+    /// Returns all acknowledgements so far.
     pub fn acks(&self) -> Vec<Ack> {
         self.shared.acks().clone()
     }
 
-    /// How many there are.
+    /// Returns the number of acknowledgements so far.
     pub fn count(&self) -> usize {
         self.shared.acks().len()
     }
 
-    /// Whether no server takes writes just now, as far as it knows.
+    /// Returns whether the main client is searching for a writable server.
     pub fn is_searching(&self) -> bool {
         self.shared.current.load(Ordering::Relaxed) == 0
     }
 
-    /// The first acknowledgement of a write sent after `since` by a server other than `not`.
+    /// Returns the first write sent after `since` that a server other than `not` acknowledged.
     pub fn first_elsewhere(&self, not: usize, since: Instant) -> Option<Ack> {
         self.shared.acks().iter().find(|a| a.server != not && a.sent >= since).copied()
     }
@@ -105,12 +108,12 @@ impl Client {
         self.shared.pinned.store(server, Ordering::Relaxed);
     }
 
-    /// Writes nothing for a while, or goes on.
+    /// Suspends or resumes writing.
     pub fn rest(&self, resting: bool) {
         self.shared.resting.store(resting, Ordering::Relaxed);
     }
 
-    /// Stops, waits for writes in flight, and gives all acknowledgements.
+    /// Stops, waits for writes in flight, and returns all acknowledgements.
     pub async fn stop(mut self) -> Vec<Ack> {
         self.shared.stop.store(true, Ordering::Relaxed);
         while self.tasks.join_next().await.is_some() {}
@@ -127,7 +130,8 @@ impl Shared {
         flag.load(Ordering::Relaxed)
     }
 
-    /// One write; whether it was acknowledged. The second column is the server's own time: MariaDB's binlog has no better.
+    /// Inserts one row and returns whether it was acknowledged. The row holds the server's time, because
+    /// MariaDB's binlog has only whole seconds.
     async fn write(&self, server: usize, db: &mut crate::sql::Db) -> bool {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let sent = Instant::now();
@@ -145,7 +149,7 @@ impl Shared {
 async fn quick(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
     let me = server.number;
     let mut db = server.app(PATIENCE);
-    // Logged in before anything is measured, as an application's pool would be.
+    // Log in before anything is measured, as an application's connection pool would.
     let _ = db.exec("SELECT 1").await;
     let mut ticks = ticks(every);
     while !shared.is(&shared.stop) {
@@ -189,7 +193,7 @@ fn ticks(every: Duration) -> tokio::time::Interval {
     ticks
 }
 
-/// The longest time between two acknowledgements, from `since` on.
+/// Returns the longest time between two acknowledgements, from `since` on.
 pub fn longest_gap(acks: &[Ack], since: Instant) -> Option<Duration> {
     let mut times: Vec<Instant> = acks.iter().map(|a| a.at).collect();
     times.sort();

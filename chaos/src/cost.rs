@@ -1,4 +1,5 @@
-//! What watching costs: CPU, wake-ups and memory of each node over some seconds in which nothing happens.
+//! `cargo chaos cost`: measures CPU, wake-ups and memory of each node while the clusters are healthy and
+//! idle.
 
 use crate::{
     flavor::Flavor,
@@ -14,24 +15,23 @@ use crate::{
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
 
-/// What to measure.
+/// The parameters of a measurement.
 pub struct Cost {
-    /// Which servers.
     pub flavor: Flavor,
-    /// How many nodes.
+    /// Number of nodes.
     pub nodes: u64,
-    /// Clusters of one primary and the shape's replicas.
+    /// Number of clusters.
     pub clusters: usize,
     /// The topology of each cluster.
     pub shape: Shape,
-    /// How long.
+    /// Duration of the measurement.
     pub seconds: u64,
     /// The binary.
     pub product: Product,
 }
 
 impl Cost {
-    /// Starts everything, lets it settle, measures, prints one line a node.
+    /// Starts servers and nodes, lets them settle, measures, and prints one line per node.
     pub async fn measure(&self, run_dir: &RunDir) -> Result<()> {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
         let mut topologies = Vec::new();
@@ -44,20 +44,20 @@ impl Cost {
         for topology in &topologies {
             group.discover(topology, &topology.server(1).address()).await?;
         }
-        // What discovery itself cost is not counted.
+        // Leave out the cost of discovery.
         tokio::time::sleep(Duration::from_secs(5)).await;
         let ticks: f64 = run("getconf", &["CLK_TCK"])?.trim().parse()?;
         let leader = group.leader().await?;
         let began = Instant::now();
         let mut before = Vec::new();
         for node in &group.nodes {
-            let process = node.process().context("a node does not run")?;
+            let process = node.process().context("a node is not running")?;
             before.push((cpu_ticks(&process)?, switches(&process)?));
         }
         tokio::time::sleep(Duration::from_secs(self.seconds)).await;
         let servers: usize = topologies.iter().map(|t| t.servers.len()).sum();
         for (node, (ticks_before, switches_before)) in group.nodes.iter().zip(before) {
-            let process = node.process().context("a node does not run")?;
+            let process = node.process().context("a node is not running")?;
             let seconds = began.elapsed().as_secs_f64();
             let percent = 100.0 * (cpu_ticks(&process)? - ticks_before) / ticks / seconds;
             let wakes = (switches(&process)? - switches_before) / seconds;
@@ -79,21 +79,21 @@ impl Cost {
     }
 }
 
-/// User and system time used so far, in clock ticks.
+/// Returns the user and system time used so far, in clock ticks.
 fn cpu_ticks(process: &Proc) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{}/stat", process.pid()))?;
     let rest = text.rsplit_once(')').context("no name in stat")?.1;
     let fields: Vec<&str> = rest.split_whitespace().collect();
-    // utime and stime, the 14th and 15th of proc(5), counted from the state, the third.
+    // utime and stime are fields 14 and 15 in proc(5), and `fields` starts at field 3.
     Ok(fields[11].parse::<f64>()? + fields[12].parse::<f64>()?)
 }
 
-/// A number from the process' status: KiB where it is a size.
+/// Returns a number from the process's status file. Sizes are in KiB.
 fn status(process: &Proc, key: &str) -> Result<f64> {
     status_number(&format!("/proc/{}/status", process.pid()), key)
 }
 
-/// How often its threads gave the processor up to wait for something, since they began.
+/// Returns the number of voluntary context switches of all threads of the process.
 fn switches(process: &Proc) -> Result<f64> {
     let mut sum = 0.0;
     for thread in std::fs::read_dir(format!("/proc/{}/task", process.pid()))? {

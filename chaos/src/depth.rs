@@ -1,14 +1,15 @@
-//! How much of a run is written down.
+//! How much evidence a run collects.
 
 use serde::Serialize;
 
-/// Full evidence costs time: figures are taken with the light one.
+/// How much evidence a run collects. Full evidence slows the servers down, so timings are measured with light
+/// evidence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Depth {
-    /// General logs on every server, and clients that write to each server whatever happens
+    /// General logs on every server, and clients that keep writing to every server
     #[default]
     Full,
-    /// One client, and no general logs: for figures
+    /// One client and no general logs, for measuring timings
     Light,
 }

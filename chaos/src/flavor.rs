@@ -1,9 +1,9 @@
-//! The two families of servers the rig runs. What differs between them in SQL lives in `sql/dialect.rs`.
+//! The two server flavors that the harness runs. Their SQL differences are in `sql/dialect.rs`.
 
 use serde::Serialize;
 use std::fmt;
 
-/// A family of servers.
+/// A server flavor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Flavor {
@@ -14,10 +14,10 @@ pub enum Flavor {
 }
 
 impl Flavor {
-    /// Both, in the order in which they are run.
+    /// Both flavors, in the order in which they are run.
     pub const ALL: [Flavor; 2] = [Flavor::Mysql, Flavor::Mariadb];
 
-    /// The name used on the command line and in records.
+    /// Returns the name used on the command line and in records.
     pub fn name(self) -> &'static str {
         match self {
             Flavor::Mysql => "mysql",
@@ -25,7 +25,7 @@ impl Flavor {
         }
     }
 
-    /// The server program.
+    /// Returns the name of the server program.
     pub fn program(self) -> &'static str {
         match self {
             Flavor::Mysql => "mysqld",
@@ -33,7 +33,7 @@ impl Flavor {
         }
     }
 
-    /// The variable that names a server program to use instead of the installed one.
+    /// Returns the environment variable that names a server program to use instead of the installed one.
     pub fn variable(self) -> &'static str {
         match self {
             Flavor::Mysql => "QUORATE_MYSQLD",
@@ -41,7 +41,7 @@ impl Flavor {
         }
     }
 
-    /// The grants of the account `quorate`, as documented.
+    /// Returns the documented grants of the account `quorate`.
     pub fn grants(self) -> &'static str {
         match self {
             Flavor::Mysql => include_str!("../grants/mysql.sql"),

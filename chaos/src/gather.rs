@@ -1,6 +1,7 @@
-//! Reads what a run left behind: the servers' rows, binlogs and general logs, the group's record, the nodes' peaks.
+//! Collects the evidence of a run: the servers' rows, binlogs and general logs, the group's audit log, and
+//! the nodes' peak usage.
 //!
-//! What nobody tells stays unread (`None`), and is never taken for an empty list.
+//! Evidence that cannot be read is `None`, and is never treated as an empty list.
 
 pub mod binlog;
 pub mod general_log;
@@ -22,18 +23,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const PATIENT: Duration = Duration::from_secs(30);
-/// In a healed group that does nothing every node comes to the leader's log index within this.
+/// Time for every node of a healed, idle group to reach the leader's log index.
 const LEVEL_WITHIN: Duration = Duration::from_secs(20);
-/// Defaults of the policy, where no node tells it.
+/// Policy defaults, used if no node returns the policy.
 const FRESH_FOR_MS: u64 = 2_000;
 const BLOCK_FOR_MS: u64 = 1_800_000;
 
-/// Everything, after the clients have stopped.
+/// Collects all evidence. The clients must have stopped.
 pub async fn evidence(stage: &Stage<'_>, acks: &[Ack]) -> Result<Evidence> {
     let topology = &stage.topology;
     let (group, policy) = (&stage.group, policy(&stage.group).await);
     let setting = |key: &str, default: u64| policy["settings"][key].as_u64().unwrap_or(default);
-    // Before the record is read: what is on its way belongs to it.
+    // Wait for the nodes first, so that entries still in flight are included in the audit log below.
     let states = states(group).await;
     let commits = commits(topology)?;
     let statements = topology.server(1).keeps_general_log().then(|| statements(topology)).transpose()?;
@@ -99,7 +100,7 @@ async fn ids(server: &Server) -> Result<BTreeSet<i64>> {
     Ok(column.iter().filter_map(|id| id.parse().ok()).collect())
 }
 
-/// What each server wrote itself, dead or alive.
+/// Returns the client transactions that originated on each server, including dead servers.
 pub fn commits(topology: &Topology) -> Result<Vec<Commit>> {
     let mut all = Vec::new();
     for server in &topology.servers {
@@ -111,7 +112,7 @@ pub fn commits(topology: &Topology) -> Result<Vec<Commit>> {
     Ok(all)
 }
 
-/// The changing statements of Quorate's account on every server.
+/// Returns the statements of Quorate's account that changed a server.
 pub fn statements(topology: &Topology) -> Result<Vec<Statement>> {
     let mut all = Vec::new();
     for server in &topology.servers {
@@ -130,7 +131,7 @@ async fn list(group: &Group, words: &[&str]) -> Option<Vec<Value>> {
     told(group, words).await?.as_array().cloned()
 }
 
-/// What the leader says, or without one any node from its own copy.
+/// Queries the leader or, if that fails, any node's local copy of the state.
 async fn told(group: &Group, words: &[&str]) -> Option<Value> {
     if group.has_majority()
         && let Ok(value) = group.json(words).await
@@ -140,7 +141,7 @@ async fn told(group: &Group, words: &[&str]) -> Option<Value> {
     group.json(&[&["--stale"], words].concat()).await.ok()
 }
 
-/// Every event, if anybody tells.
+/// Returns all events, or `None` if no node responds.
 pub async fn events(group: &Group) -> Option<Vec<Event>> {
     let from_leader = if group.has_majority() { group.events().await.ok() } else { None };
     let values = match from_leader {
@@ -150,18 +151,25 @@ pub async fn events(group: &Group) -> Option<Vec<Event>> {
     Some(values.iter().filter_map(Event::read).collect())
 }
 
-/// What every node that runs says of its state, at one log index if they come to one.
+/// Returns the state that each running node reports, after waiting for all of them to reach the same log
+/// index.
 async fn states(group: &Group) -> Option<Vec<NodeState>> {
     let mut last = None;
-    let level = wait::every(Duration::from_millis(100), "one log index", LEVEL_WITHIN, async || {
-        let status = group.json(&["--stale", "nodes", "status"]).await.ok()?;
-        let told: Vec<NodeState> = status["nodes"].as_array()?.iter().filter_map(state).collect();
-        last = Some(told.clone());
-        let running = group.nodes.iter().filter(|node| node.is_member()).count();
-        (told.len() >= running && told.iter().all(|node| node.index == told[0].index)).then_some(told)
-    });
-    match level.await {
-        Ok(level) => Some(level),
+    let caught_up = wait::every(
+        Duration::from_millis(100),
+        "all nodes to reach the same log index",
+        LEVEL_WITHIN,
+        async || {
+            let status = group.json(&["--stale", "nodes", "status"]).await.ok()?;
+            let reported: Vec<NodeState> = status["nodes"].as_array()?.iter().filter_map(state).collect();
+            last = Some(reported.clone());
+            let running = group.nodes.iter().filter(|node| node.is_member()).count();
+            (reported.len() >= running && reported.iter().all(|node| node.index == reported[0].index))
+                .then_some(reported)
+        },
+    );
+    match caught_up.await {
+        Ok(caught_up) => Some(caught_up),
         Err(_) => last,
     }
 }

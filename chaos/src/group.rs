@@ -1,4 +1,5 @@
-//! A group of nodes, and what its command line says. Only documented keys of `--json` output are read here.
+//! A group of nodes, controlled through the `quorate` CLI. Only documented keys of the `--json` output are
+//! read here.
 
 use crate::{
     authority::{self, Files},
@@ -22,39 +23,38 @@ pub struct Group {
     pub nodes: Vec<Arc<Node>>,
     kit: Kit,
     name: String,
-    /// Of the command line, where the nodes have TLS.
+    /// The CLI's certificate, if the nodes use TLS.
     identity: Option<Files>,
 }
 
-/// More than any run has; a list that is not told otherwise ends after fifty.
+/// Value of `--limit` for events. It exceeds what any run produces; the default is 50.
 const EVENTS: &str = "10000";
 
-/// How long a group may take to get going.
+/// Timeout for the group to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// Nobody is without a leader for longer.
+/// Timeout for electing a leader.
 const ELECTED_WITHIN: Duration = Duration::from_secs(20);
 
-/// The exit code of a command of which nothing was done, for want of a majority.
+/// The exit code of a command that did nothing because there was no quorum.
 const NO_MAJORITY: i32 = 4;
 
 /// One recovery, as `recoveries --json` gives it.
 #[derive(Clone, Debug)]
 pub struct Recovery {
-    /// Its id.
     pub id: String,
     /// `running`, `succeeded`, `failed`, `cancelled`.
     pub state: String,
-    /// Who is primary after it.
+    /// The primary after the recovery.
     pub new_primary: Option<String>,
-    /// Why it ended as it did.
+    /// Explanation of the result.
     pub reason: String,
-    /// Addresses of servers that a person must deal with.
+    /// Addresses of servers that need an operator's attention.
     pub left_behind: Vec<String>,
 }
 
 impl Group {
-    /// Starts the nodes; they know nothing of each other yet.
+    /// Starts the nodes, without forming a group yet.
     pub async fn start(run: &RunDir, net: &Net, kit: Kit, count: u64, name: &str) -> Result<Group> {
         let mut nodes = Vec::new();
         for id in 1..=count {
@@ -64,12 +64,12 @@ impl Group {
         Ok(Group { nodes, kit, name: name.to_owned(), identity: identity.transpose()? })
     }
 
-    /// A further node, until it votes.
+    /// Starts another node, adds it to the group and makes it a voter.
     pub async fn join(&mut self, run: &RunDir, net: &Net) -> Result<Arc<Node>> {
         let id = self.nodes.len() as u64 + 1;
         let node = Arc::new(Node::start(run, net, &self.kit, id, &self.name).await?);
         let (member, number) = (node.member(), id.to_string());
-        // It may not listen yet, nor have caught up: refusals that change nothing.
+        // The node may not be listening or caught up yet. Such refusals change nothing, so retry.
         for words in [["nodes", "add", &member], ["nodes", "make-voter", &number]] {
             let mut last = String::new();
             let what = format!("`{}` to be accepted", words.join(" "));
@@ -82,34 +82,35 @@ impl Group {
         Ok(node)
     }
 
-    /// Further nodes that belong to no group: nobody has told them anything.
+    /// Starts further nodes that belong to no group.
     pub async fn strangers(&self, run: &RunDir, net: &Net, count: u64, name: &str) -> Result<Group> {
         Group::start(run, net, self.kit.clone(), count, &format!("{}-{name}", self.name)).await
     }
 
-    /// The node of that id.
+    /// Returns the node with this id.
     pub fn node(&self, id: u64) -> Arc<Node> {
         self.nodes[id as usize - 1].clone()
     }
 
-    /// Makes a group of them and waits for a leader that every node follows.
+    /// Forms the group and waits for a leader that every node follows.
     pub async fn init(&self) -> Result<()> {
         let members: Vec<String> = self.nodes.iter().map(|n| n.member()).collect();
         let words: Vec<&str> =
             ["nodes", "init"].into_iter().chain(members.iter().map(String::as_str)).collect();
         let first = [self.nodes[0].endpoint()];
-        // The listener may not be up yet (exit code 3), nor those of the others, which it asks: a refusal that changes
-        // nothing.
+        // The first node may not be listening yet (exit code 3), nor the others that it contacts. Such
+        // refusals change nothing, so retry. Earlier releases word the second refusal differently.
         wait::every(Duration::from_millis(50), "`nodes init` to be accepted", READY_WITHIN, async || {
             match self.run(&first, &words, 10).await {
                 Ok((0, _)) => Some(Ok(())),
                 Ok((3, _)) if self.nodes[0].is_running() => None,
-                Ok((1, said))
-                    if said.contains("does not answer") && self.nodes.iter().all(|n| n.is_running()) =>
+                Ok((1, output))
+                    if (output.contains("is not responding") || output.contains("does not answer"))
+                        && self.nodes.iter().all(|n| n.is_running()) =>
                 {
                     None
                 }
-                Ok((code, said)) => Some(Err(anyhow::anyhow!("nodes init: exit code {code}: {said}"))),
+                Ok((code, output)) => Some(Err(anyhow::anyhow!("nodes init: exit code {code}: {output}"))),
                 Err(e) => Some(Err(e)),
             }
         })
@@ -141,10 +142,10 @@ impl Group {
                 all.then_some(())
             },
         );
-        ready.await.with_context(|| format!("the last answer: {last}"))
+        ready.await.with_context(|| format!("last response: {last}"))
     }
 
-    /// The leader's id, as the nodes say.
+    /// Returns the leader's id, as the nodes report it.
     pub async fn leader(&self) -> Result<u64> {
         wait::every(Duration::from_millis(20), "a leader", READY_WITHIN, async || {
             self.json(&["nodes", "status"]).await.ok()?.get("leader")?.as_u64()
@@ -174,12 +175,12 @@ impl Group {
             let whole = cluster["members"].as_u64() == Some(members as u64);
             (whole && cluster["problems"].as_array().is_none_or(Vec::is_empty)).then_some(())
         });
-        settled.await.with_context(|| format!("the last answer: {last}"))
+        settled.await.with_context(|| format!("last response: {last}"))
     }
 
-    /// Waits until the one cluster's durability is known to be that.
+    /// Waits until the group reports this durability mode for the only cluster.
     pub async fn wait_durability(&self, mode: &str) -> Result<()> {
-        let what = format!("the cluster to be known as {mode}");
+        let what = format!("the cluster's durability to be {mode}");
         wait::every(Duration::from_millis(50), &what, READY_WITHIN, async || {
             let clusters = self.json(&["clusters"]).await.ok()?;
             (clusters[0]["durability"] == mode).then_some(())
@@ -187,22 +188,23 @@ impl Group {
         .await
     }
 
-    /// Waits until a failover from `primary` may rest on its ackers: a node saw each of them caught up since its start.
+    /// Waits until a failover from `primary` can rely on its semi-sync replicas, because a node has seen each
+    /// of them caught up since it started.
     pub async fn wait_ackers_known(&self, primary: &str) -> Result<()> {
         let plan = ["failover", primary, "--dry-run"];
         wait::every(
             Duration::from_millis(100),
-            "a plan that may rest on the ackers",
+            "a failover plan that relies on the semi-sync replicas",
             READY_WITHIN,
             async || {
-                let (_, said) = self.verb(&plan).await.ok()?;
-                (!said.contains("POSSIBLE_DATA_LOSS")).then_some(())
+                let (_, output) = self.verb(&plan).await.ok()?;
+                (!output.contains("POSSIBLE_DATA_LOSS")).then_some(())
             },
         )
         .await
     }
 
-    /// Every recovery, newest first.
+    /// Returns all recoveries, newest first.
     pub async fn recoveries(&self) -> Result<Vec<Recovery>> {
         let list = self.json(&["recoveries"]).await?;
         let text = |v: &Value| {
@@ -227,7 +229,7 @@ impl Group {
             .collect())
     }
 
-    /// Every event so far.
+    /// Returns all events so far.
     pub async fn events(&self) -> Result<Vec<Value>> {
         self.events_with(&[]).await
     }
@@ -246,13 +248,13 @@ impl Group {
         Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
     }
 
-    /// The answer of a verb, as JSON.
+    /// Runs a subcommand and parses its JSON output.
     pub async fn json(&self, words: &[&str]) -> Result<Value> {
         Self::answer(words, self.verb(words).await?)
     }
 
-    /// The same of a change. Where nothing was done for want of a majority it is asked for again: nodes that share two cores with
-    /// servers that begin elect more than once.
+    /// Like `json`, but retries while there is no quorum. Nodes that share two cores with starting servers
+    /// may hold several elections.
     pub async fn change(&self, words: &[&str]) -> Result<Value> {
         let until = Instant::now() + ELECTED_WITHIN;
         loop {
@@ -260,7 +262,7 @@ impl Group {
                 (NO_MAJORITY, _) if Instant::now() < until => {
                     tokio::time::sleep(Duration::from_millis(200)).await;
                 }
-                said => return Self::answer(words, said),
+                result => return Self::answer(words, result),
             }
         }
     }
@@ -272,7 +274,7 @@ impl Group {
         serde_json::from_str(&text).with_context(|| format!("quorate --json {}: {text}", words.join(" ")))
     }
 
-    /// Exit code and output of a verb with `--json`.
+    /// Runs a subcommand with `--json` and returns its exit code and output.
     pub async fn verb(&self, words: &[&str]) -> Result<(i32, String)> {
         let all: Vec<&str> = ["--json"].into_iter().chain(words.iter().copied()).collect();
         self.run(&self.endpoints(), &all, 90).await
@@ -283,25 +285,25 @@ impl Group {
         self.endpoints().len() > self.nodes.len() / 2
     }
 
-    /// Client addresses of the members that run.
+    /// Returns the client addresses of the running members.
     pub fn endpoints(&self) -> Vec<String> {
         self.nodes.iter().filter(|n| n.is_member()).map(|n| n.endpoint()).collect()
     }
 
-    /// Runs the command line against these nodes, for so many seconds at most; on failure the output is what it printed as
-    /// errors.
+    /// Runs the CLI against these nodes with a timeout in seconds. If it fails, the returned output starts
+    /// with its standard error.
     pub async fn run(&self, endpoints: &[String], words: &[&str], seconds: u32) -> Result<(i32, String)> {
-        // `timeout`: a client that hangs must not hang the rig.
+        // Use `timeout`, so that a hanging CLI cannot hang the harness.
         let mut command = std::process::Command::new("timeout");
         command.args(["-k", "1", &seconds.to_string()]).arg(&self.kit.product.program);
         command.args(self.ways(endpoints)).args(words).stdin(std::process::Stdio::null());
         let output = tokio::task::spawn_blocking(move || command.output()).await?.context("run quorate")?;
         let code = output.status.code().unwrap_or(-1);
-        let said = if code == 0 { output.stdout } else { [output.stderr, output.stdout].concat() };
-        Ok((code, String::from_utf8_lossy(&said).into_owned()))
+        let printed = if code == 0 { output.stdout } else { [output.stderr, output.stdout].concat() };
+        Ok((code, String::from_utf8_lossy(&printed).into_owned()))
     }
 
-    /// The program, and what tells it how to reach these nodes.
+    /// Returns the program and the flags that connect it to these nodes.
     pub fn client(&self) -> (PathBuf, Vec<OsString>) {
         (self.kit.product.program.clone(), self.ways(&self.endpoints()))
     }
@@ -316,7 +318,7 @@ impl Group {
         words
     }
 
-    /// The last lines of every node's log, for a failing run.
+    /// Returns the last lines of every node's log, for a failing run.
     pub fn log_tails(&self) -> String {
         self.nodes
             .iter()
@@ -324,7 +326,7 @@ impl Group {
             .collect()
     }
 
-    /// Kills every node, then sees them gone.
+    /// Kills every node and waits until all have exited.
     pub async fn kill_all(&self) -> Result<()> {
         for node in &self.nodes {
             if let Some(process) = node.process() {

@@ -1,4 +1,4 @@
-//! Options of everything that plays runs, and what must be ready before the first one.
+//! Options shared by the subcommands that execute runs, and the preparation before the first run.
 
 use super::{StageArgs, flavors};
 use crate::{
@@ -17,24 +17,24 @@ use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What is common to them.
+/// Options shared by `run`, `kill-matrix` and `suite`.
 #[derive(Args)]
 pub struct PlayArgs {
     #[command(flatten)]
     pub stage: StageArgs,
-    /// Repeats the choices of an earlier run
+    /// Random seed, to repeat the choices of an earlier run
     #[arg(long)]
     pub seed: Option<u64>,
-    /// Write the records to this file, `-` for standard output; what they are made of goes to FILE.d
+    /// Write the records to this file (`-` for standard output), and logs and traces to FILE.d
     #[arg(long)]
     pub json: Option<PathBuf>,
     /// Keep data directories and logs under target/chaos/
     #[arg(long)]
     pub keep: bool,
-    /// How much is written down; with `--release`, which figures are taken with, light unless told
+    /// How much evidence to collect [default: full; light with --release]
     #[arg(long)]
     pub evidence: Option<Depth>,
-    /// Nodes without TLS on their ports
+    /// Disable TLS on the nodes' ports
     #[arg(long)]
     pub plaintext: bool,
     /// How long a scenario of variable length runs (random-maintenance: 300 by default)
@@ -43,7 +43,7 @@ pub struct PlayArgs {
 }
 
 impl PlayArgs {
-    /// What they ask for.
+    /// Returns the run options that these arguments select.
     pub fn ask(&self) -> Ask {
         let depth = if self.stage.release { Depth::Light } else { Depth::Full };
         let depth = self.evidence.unwrap_or(depth);
@@ -63,24 +63,24 @@ impl PlayArgs {
     }
 }
 
-/// `cargo chaos run`.
+/// Arguments of `cargo chaos run`.
 #[derive(Args)]
 pub struct RunArgs {
-    /// Which one; `cargo chaos list` shows them
+    /// Scenario to run (see `cargo chaos list`)
     #[arg(value_parser = scenario)]
     scenario: &'static Scenario,
     #[command(flatten)]
     play: PlayArgs,
-    /// How often, per flavour
+    /// Number of runs per flavor
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
 }
 
 fn scenario(name: &str) -> Result<&'static Scenario, String> {
-    Scenario::named(name).ok_or_else(|| "no scenario has this name; `cargo chaos list` shows them".into())
+    Scenario::named(name).ok_or_else(|| "unknown scenario; see `cargo chaos list`".into())
 }
 
-/// Plays a scenario.
+/// Runs a scenario.
 pub fn run(args: &RunArgs) -> Result<u8> {
     let (ask, act) = (args.play.ask(), Act::Scenario(args.scenario));
     if let Some(why) = ready(&ask, act.needs_pause_points(), act.needs_namespaces())? {
@@ -90,8 +90,8 @@ pub fn run(args: &RunArgs) -> Result<u8> {
     super::to_the_end(&run_dir, runner::run(&run_dir, &ask, act, args.runs))
 }
 
-/// Builds and installs what is used, while the network is there, and enters a namespace where packets must be dropped.
-/// Does not return where that works; the same command then runs on inside. Gives the reason where it does not.
+/// Builds and installs everything while the network is available. If `partitions` is set, it then re-executes
+/// the command in a new namespace and does not return; if that is impossible, it returns the reason.
 pub fn ready(ask: &Ask, pause_points: bool, partitions: bool) -> Result<Option<RigError>> {
     if reexec::is_inside() {
         return Ok(None);
@@ -105,7 +105,7 @@ pub fn ready(ask: &Ask, pause_points: bool, partitions: bool) -> Result<Option<R
     if partitions { enter_namespace().map(Some) } else { Ok(None) }
 }
 
-/// Installs what is used.
+/// Installs the servers and tools that the runs need.
 pub fn prepare(flavors: &[crate::flavor::Flavor], partitions: bool) -> Result<()> {
     for flavor in flavors {
         install::ensure(*flavor)?;
@@ -118,7 +118,7 @@ pub fn prepare(flavors: &[crate::flavor::Flavor], partitions: bool) -> Result<()
     Ok(())
 }
 
-/// Does not return when it works; else gives the reason why partitions are skipped.
+/// Re-executes the command in a new namespace. Returns only if that is impossible, with the reason.
 pub fn enter_namespace() -> Result<RigError> {
     match reexec::enter() {
         Ok(never) => match never {},

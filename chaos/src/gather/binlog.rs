@@ -1,8 +1,9 @@
-//! A server's binlog files: which rows of the clients' table did it write itself, and when?
+//! Parses a server's binlog files to find which rows of the clients' table originated there, and when.
 //!
-//! Read from the files, so that a dead server testifies too. Of the format only what is needed (both flavours' manuals,
-//! "Binary Log Event Structure"): the header of each event, MySQL's commit time in its GTID event, the table of row events,
-//! and inserted rows of two BIGINT columns. A file whose end was cut off by a kill is read up to there.
+//! The files are read directly, so that dead servers are covered too. Only the necessary parts of the format
+//! are parsed ("Binary Log Event Structure" in both manuals): event headers, the commit time in MySQL's GTID
+//! event, table maps, and inserted rows of two BIGINT columns. A file truncated by a kill is read up to its
+//! last whole event.
 
 use crate::check::evidence::Commit;
 use std::collections::BTreeMap;
@@ -17,10 +18,11 @@ const WRITE_ROWS_V1: u8 = 23;
 const WRITE_ROWS_V2: u8 = 30;
 const MYSQL_GTID: u8 = 33;
 
-/// Where the immediate commit time stands in MySQL's GTID event: behind flags, UUID, number, and the three logical clocks.
+/// Offset of the immediate commit time in MySQL's GTID event, after the flags, UUID, number and logical clock
+/// fields.
 const COMMIT_TIME: usize = 1 + 16 + 8 + 1 + 8 + 8;
 
-/// The rows that the server of that `server_id` wrote itself, under its `number`.
+/// Returns the rows that originated on the server with `server_id`, labelled with its `number`.
 pub fn commits(file: &[u8], server_id: u32, number: usize) -> Vec<Commit> {
     let Some(mut rest) = file.strip_prefix(&MAGIC) else { return Vec::new() };
     let mut reading =
@@ -30,12 +32,12 @@ pub fn commits(file: &[u8], server_id: u32, number: usize) -> Vec<Commit> {
         rest = &rest[size..];
         let (kind, from) = (event[4], number_at(event, 5, 4));
         if kind == FORMAT_DESCRIPTION {
-            // Its last five bytes: the algorithm, and its own checksum.
+            // The event's last five bytes are the checksum algorithm and its own checksum.
             reading.checksum = if event[size - 1 - CHECKSUM] == 1 { CHECKSUM } else { 0 };
             continue;
         }
         let body = &event[HEADER..(size - reading.checksum).max(HEADER)];
-        // Nothing of a damaged event is used.
+        // A malformed event is ignored.
         if from == Some(u64::from(server_id)) {
             let _ = reading.take(kind, body);
         }
@@ -48,7 +50,7 @@ struct Reading {
     checksum: usize,
     /// By table id: whether it is the clients' table.
     tables: BTreeMap<u64, bool>,
-    /// Of the transaction that is being read.
+    /// Commit time of the current transaction.
     commit_ms: Option<f64>,
     found: Vec<Commit>,
 }
@@ -57,7 +59,7 @@ impl Reading {
     fn take(&mut self, kind: u8, body: &[u8]) -> Option<()> {
         match kind {
             MYSQL_GTID => {
-                // The topmost bit tells that the original commit time follows.
+                // The top bit signals that the original commit time follows.
                 let time = number_at(body, COMMIT_TIME, 7)? & ((1 << 55) - 1);
                 self.commit_ms = Some(time as f64 / 1000.0);
             }
@@ -80,7 +82,7 @@ impl Reading {
         Some(())
     }
 
-    /// Each: one byte that tells which columns are NULL (none), then `id` and `at_ms`.
+    /// Parses rows, each a one-byte NULL bitmap followed by `id` and `at_ms`.
     fn rows(&mut self, rows: &[u8]) {
         for row in rows.chunks_exact(1 + 8 + 8) {
             let (Some(id), Some(written)) = (number_at(row, 1, 8), number_at(row, 9, 8)) else { continue };
@@ -90,7 +92,7 @@ impl Reading {
     }
 }
 
-/// A little-endian number.
+/// Reads a little-endian number.
 fn number_at(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
     let bytes = bytes.get(at..at + length)?;
     Some(bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
@@ -100,7 +102,7 @@ fn number_at(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// The first three rows of a run's first primary, from the servers themselves.
+    /// Real binlogs with the first three rows of a run.
     const MYSQL: &[u8] = include_bytes!("binlog/mysql-9.7.bin");
     const MARIADB: &[u8] = include_bytes!("binlog/mariadb-10.11.bin");
 
@@ -109,7 +111,7 @@ mod tests {
         let rows = |file: &[u8]| -> Vec<(i64, f64)> {
             commits(file, 101, 1).iter().map(|commit| (commit.id, commit.at_ms)).collect()
         };
-        // MySQL: the commit, to the microsecond. MariaDB: what the row says.
+        // The time is the commit time on MySQL, and the row's `at_ms` on MariaDB.
         let mysql = [(7, 1795345798436.772), (1, 1795345798448.214), (8, 1795345798448.233)];
         let mariadb = [(6, 1795345802765.0), (4, 1795345802765.0), (7, 1795345802767.0)];
         assert_eq!((rows(MYSQL), rows(MARIADB)), (mysql.to_vec(), mariadb.to_vec()));
@@ -121,7 +123,7 @@ mod tests {
             assert_eq!(commits(file, 102, 2), []);
             let mut renamed = file.to_vec();
             for at in 0..renamed.len() {
-                // Behind its length in a table map; the text of a statement is not touched.
+                // Match the length-prefixed name in a table map, but not the text of a statement.
                 if renamed[at..].starts_with(b"\x06writes\0") {
                     renamed[at + 1] = b'W';
                 }

@@ -1,15 +1,16 @@
-//! A server's general log: which changing statements did the account `quorate` send, over whose session, and when?
+//! Parses a server's general log to find the changes that the account `quorate` sent, from which node, and
+//! when.
 //!
-//! MySQL writes a time to the microsecond before each line. MariaDB writes whole seconds, and not before each: there the
-//! statement's time lies between two looks of the rig, each of which carries the moment at which it was sent
-//! (`Stamp`). A look that was answered before the next one was sent was logged before that.
+//! MySQL prefixes each line with a time in microseconds. MariaDB logs whole seconds, and not on every line,
+//! so there a statement's time is bounded by the harness's own polls, each of which carries its send time in
+//! a comment (`stamped`). A poll is logged before the next one on the same connection is sent.
 
 use crate::{check::evidence::Statement, sql::QUORATE};
 use std::collections::BTreeMap;
 
-/// What stands in each of the rig's own looks: `/* rig 1763800000123.456 */`.
+/// Start of the comment in each poll of the harness: `/* rig 1763800000123.456 */`.
 const STAMP: &str = "/* rig ";
-/// What is written behind a `KILL` that ends another session of Quorate's account.
+/// The comment appended to a `KILL` of another session of Quorate's account.
 pub const OWN: &str = "/* Quorate's own */";
 
 /// Statements that change a server or its data.
@@ -37,17 +38,18 @@ const CHANGING: [&str; 21] = [
     "INSTALL",
 ];
 
-/// A query with the moment of its sending, by which lines of a general log are dated.
+/// Appends the send time to a query, so that neighboring lines of the general log can be dated.
 pub fn stamped(query: &str, wall_ms: f64) -> String {
     format!("{query} {STAMP}{wall_ms:.3} */")
 }
 
-/// The changing statements of Quorate's account, in the order in which `server` logged them.
+/// Returns the changing statements of Quorate's account, in the order in which `server` logged them.
 pub fn changing(log: &str, server: usize) -> Vec<Statement> {
     let mut reading = Reading { server, ..Reading::default() };
     for (number, line) in log.lines().enumerate() {
         if is_start(line) {
-            // Connection ids begin anew: one that was a session of Quorate's may be the replication applier's now.
+            // Connection ids restart, so the id of a Quorate session may now belong to the replication
+            // applier.
             reading.ours.clear();
             reading.looks.clear();
         }
@@ -58,12 +60,13 @@ pub fn changing(log: &str, server: usize) -> Vec<Statement> {
     reading.found.into_iter().map(|(_, statement)| statement).collect()
 }
 
-/// Whether this is the first line that a server writes when it starts (both flavours: `PROGRAM, Version: ... started with:`).
+/// Returns whether this is the first line that a server logs at startup (`PROGRAM, Version: ... started
+/// with:`).
 fn is_start(line: &str) -> bool {
     line.contains(", Version: ") && line.trim_end().ends_with("started with:")
 }
 
-/// Whether a single statement changes anything.
+/// Returns whether a single statement changes anything.
 pub fn is_changing(statement: &str) -> bool {
     let mut text = statement.trim_start();
     while let Some(rest) = text.strip_prefix("/*") {
@@ -76,9 +79,9 @@ pub fn is_changing(statement: &str) -> bool {
         .any(|c| head == *c || head.starts_with(&format!("{c} ")) || head.starts_with(&format!("{c}.")))
 }
 
-/// One line: both flavours write `ID COMMAND<tab>ARGUMENT` after an optional time.
+/// One log line. Both flavors write `ID COMMAND<tab>ARGUMENT` after an optional time.
 struct Entry<'a> {
-    /// MySQL's own time.
+    /// The line's time, on MySQL only.
     at_ms: Option<f64>,
     thread: u64,
     command: &'a str,
@@ -100,15 +103,15 @@ impl<'a> Entry<'a> {
 #[derive(Default)]
 struct Reading {
     server: usize,
-    /// Quorate's connections, and whose executor's they are.
+    /// Quorate's connections, each with the node whose session lock it holds.
     ours: BTreeMap<u64, Option<u64>>,
-    /// By connection of the rig: line and moment of its last look.
+    /// For each connection of the harness, the line number of its last poll.
     looks: BTreeMap<u64, usize>,
-    /// Nothing later in the log came before this.
+    /// Lower bound for the time of all later lines.
     floor_ms: f64,
-    /// With their line numbers.
+    /// The statements found, with their line numbers.
     found: Vec<(usize, Statement)>,
-    /// Those before this one have an upper bound.
+    /// Number of leading statements in `found` that already have an upper bound.
     bounded: usize,
 }
 
@@ -137,7 +140,7 @@ impl Reading {
         if parts.is_empty() {
             return;
         }
-        // Never more of it than up to a password.
+        // Cut the text off before any password.
         let sql = parts.iter().map(|part| self.told(part.trim())).collect::<Vec<_>>().join("; ");
         let sql = sql.split("PASSWORD").next().unwrap_or_default().to_owned();
         let statement = Statement {
@@ -151,7 +154,7 @@ impl Reading {
         self.found.push((line, statement));
     }
 
-    /// A statement, and whose session it ends.
+    /// Returns the statement, with [`OWN`] appended if it kills a session of Quorate.
     fn told(&self, part: &str) -> String {
         let victim = part.strip_prefix("KILL CONNECTION ").and_then(|id| id.trim().parse().ok());
         match victim.is_some_and(|id: u64| self.ours.contains_key(&id)) {
@@ -174,7 +177,7 @@ impl Reading {
     }
 }
 
-/// The node that takes its mark by this statement.
+/// Returns the node that acquires its session lock with this statement.
 fn marked(sql: &str) -> Option<u64> {
     let (_, mark) = sql.split_once("GET_LOCK('quorate/exec/")?;
     let (name, _) = mark.split_once('\'')?;
@@ -186,7 +189,7 @@ fn stamp(sql: &str) -> Option<f64> {
     stamp.split(' ').next()?.parse().ok()
 }
 
-/// `2026-01-01T00:00:00.000000Z` as Unix milliseconds.
+/// Parses a time such as `2026-01-01T00:00:00.000000Z` into Unix milliseconds.
 fn utc_ms(text: &str) -> Option<f64> {
     let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
     let mut date = date.split('-').map(|part| part.parse::<i64>().ok());
@@ -197,7 +200,7 @@ fn utc_ms(text: &str) -> Option<f64> {
     Some(((days as f64 * 24.0 + hour) * 60.0 + minute) * 60_000.0 + second * 1000.0)
 }
 
-/// By the proleptic Gregorian calendar, years counted from March.
+/// Converts a proleptic Gregorian date to days since 1970. Internally, years start in March.
 fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
@@ -231,27 +234,27 @@ mod tests {
 
     #[test]
     fn mariadb_s_statements_lie_between_looks_of_the_rig() {
-        let look = |thread: u64, at: f64| {
+        let poll = |thread: u64, at: f64| {
             format!("\t\t    {thread:2} Query\t{}\n", stamped("SELECT @@read_only", at))
         };
         let log = "260101  0:00:00\t     7 Connect\tquorate@127.0.0.1 on  using TCP/IP\n".to_owned()
-            + &look(9, 100.0)
+            + &poll(9, 100.0)
             + "\t\t     7 Query\tSHOW SLAVE STATUS\n"
             + "\t\t     7 Query\tSET SESSION lock_wait_timeout=1; STOP SLAVE; SELECT 1\n"
-            + &look(9, 105.0)
-            // Sent before the server was frozen, logged after: it bounds nothing from above.
-            + &look(8, 50.0)
+            + &poll(9, 105.0)
+            // This poll was sent before the server was frozen and logged afterwards, so it is no upper bound.
+            + &poll(8, 50.0)
             + "\t\t     7 Query\tCHANGE MASTER '' TO MASTER_HOST='h', MASTER_PASSWORD='secret'\n"
-            + &look(9, 110.0);
+            + &poll(9, 110.0);
         let found = changing(&log, 1);
         let seen: Vec<_> = found.iter().map(|s| (s.sql.as_str(), s.from_ms, s.to_ms)).collect();
         assert_eq!(seen[0], ("STOP SLAVE", 100.0, 110.0));
         assert_eq!(seen[1], ("CHANGE MASTER '' TO MASTER_HOST='h', MASTER_", 105.0, f64::INFINITY));
     }
 
-    /// Seen on MariaDB: the server was killed and started again, and its applier had the id of a session of before.
+    /// After a restart, MariaDB's applier can have the connection id of an earlier Quorate session.
     #[test]
-    fn a_server_that_is_started_anew_counts_its_connections_anew() {
+    fn connection_ids_are_forgotten_at_a_restart() {
         let log = "260101  0:00:00\t     7 Connect\tquorate@127.0.0.1 on  using TCP/IP\n\
                    /usr/sbin/mariadbd, Version: 10.11.14-MariaDB-log (Debian 12). started with:\n\
                    Tcp port: 3306  Unix socket: /s\n\
@@ -259,11 +262,11 @@ mod tests {
                    260101  0:00:09\t     7 Query\tCREATE DATABASE IF NOT EXISTS quorate\n";
         assert_eq!(changing(log, 1).len(), 0);
         let without = log.replace("started with:", "");
-        assert_eq!(changing(&without, 1).len(), 1, "it is that line which tells");
+        assert_eq!(changing(&without, 1).len(), 1, "only the startup line should reset the connections");
     }
 
     #[test]
-    fn a_time_is_of_its_day() {
+    fn utc_times_are_parsed() {
         assert_eq!(utc_ms("1970-01-01T00:00:00.000000Z"), Some(0.0));
         assert_eq!(utc_ms("2000-03-01T12:30:00.5Z"), Some(951_913_800_500.0));
         assert_eq!(utc_ms("260101"), None);

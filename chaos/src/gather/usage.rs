@@ -1,4 +1,4 @@
-//! How much memory and disk the nodes use, looked at while they run: a node that is killed takes its peak along.
+//! Samples the nodes' memory and disk use while they run, because a killed node's peak can no longer be read.
 
 use crate::{check::evidence::Usage, group::Group, node::Node, process::status_number};
 use std::collections::BTreeMap;
@@ -7,17 +7,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Between two looks.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// A running meter. Dropping it ends it.
+/// A running sampler. Dropping it stops the sampling.
 pub struct Meter {
     peaks: Arc<Mutex<BTreeMap<u64, Usage>>>,
     task: JoinHandle<()>,
 }
 
 impl Meter {
-    /// Starts looking.
+    /// Starts sampling.
     pub fn start(group: &Group) -> Meter {
         let peaks: Arc<Mutex<BTreeMap<u64, Usage>>> = Arc::default();
         let (nodes, shared) = (group.nodes.clone(), peaks.clone());
@@ -33,7 +32,7 @@ impl Meter {
         Meter { peaks, task }
     }
 
-    /// The most that each node was seen to use.
+    /// Returns the peak usage of each node.
     pub fn peaks(&self) -> BTreeMap<u64, Usage> {
         self.peaks.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -54,7 +53,7 @@ fn note(node: &Node, peaks: &Mutex<BTreeMap<u64, Usage>>) {
     *peak = Usage { rss_kib: peak.rss_kib.max(rss_kib), disk_kib: peak.disk_kib.max(disk_kib) };
 }
 
-/// Bytes in files below a directory; what is gone meanwhile counts nothing.
+/// Returns the total size of the files under `dir`, ignoring files that disappear meanwhile.
 fn size(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
