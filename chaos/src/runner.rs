@@ -1,4 +1,4 @@
-//! Playing one run from beginning to end, and what the exit code says about some of them.
+//! Executes a run from beginning to end, and derives the exit code from the records.
 
 use crate::{
     act::Act,
@@ -23,22 +23,20 @@ use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What the command line asks for, whatever is played.
+/// The command-line options that apply to every run.
 #[derive(Clone, Debug)]
 pub struct Ask {
-    /// On which servers.
     pub flavors: Vec<Flavor>,
-    /// With how many nodes.
+    /// Number of nodes.
     pub nodes: u64,
-    /// Where choices come from.
+    /// Seed of all random choices.
     pub seed: u64,
-    /// Where the records go.
+    /// File to which the records are written.
     pub json: Option<PathBuf>,
-    /// The topology asked for; what is played may add to it.
+    /// The requested topology, which a test case may extend.
     pub shape: Shape,
-    /// Which binary.
     pub build: Build,
-    /// How much is written down.
+    /// How much evidence is collected.
     pub depth: Depth,
     /// TLS on both ports of the nodes.
     pub tls: bool,
@@ -46,28 +44,25 @@ pub struct Ask {
     pub duration: Option<Duration>,
 }
 
-/// One run.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan<'a> {
-    /// What is asked for.
     pub ask: &'a Ask,
-    /// What is played.
     pub act: Act,
-    /// On which servers.
     pub flavor: Flavor,
-    /// Its number, from 1.
+    /// Number of the run, from 1.
     pub number: u64,
 }
 
-/// No run takes longer; one that does hangs.
+/// A run that takes longer than this is considered hung.
 const RUN_WITHIN: Duration = Duration::from_secs(300);
 
-/// Plays a scenario some number of times a flavour; the exit code is 0 only if each run ended as it demands.
+/// Runs a scenario `runs` times per flavor. The exit code is 0 only if every run had an expected outcome.
 pub async fn run(run_dir: &RunDir, ask: &Ask, act: Act, runs: u64) -> Result<u8> {
     let mut records = Vec::new();
     let flavors: Vec<Flavor> = ask.flavors.iter().copied().filter(|flavor| act.plays_on(*flavor)).collect();
     if flavors.is_empty() {
-        return Err(rig_failure(format!("{} is not played on {}", act.name(), ask.flavors[0])));
+        return Err(rig_failure(format!("{} does not run on {}", act.name(), ask.flavors[0])));
     }
     for flavor in &flavors {
         for number in 1..=runs {
@@ -77,7 +72,7 @@ pub async fn run(run_dir: &RunDir, ask: &Ask, act: Act, runs: u64) -> Result<u8>
                 println!("{failure}");
             }
             records.push(record);
-            // After each, so that an interrupted batch leaves what it has.
+            // Write after each run, so that an interrupted batch keeps its results.
             write(ask.json.as_deref(), &records)?;
         }
     }
@@ -89,10 +84,10 @@ pub async fn run(run_dir: &RunDir, ask: &Ask, act: Act, runs: u64) -> Result<u8>
     Ok(exit_code(records.iter().map(|record| (act, record))))
 }
 
-/// A time of a record, if it occurred.
+/// Reads one of a record's times.
 type Time = fn(&Record) -> Option<f64>;
 
-/// Median and maximum of each time of a batch.
+/// Returns a line with the median and maximum of each time in a batch.
 fn summary(records: &[&Record]) -> String {
     let Some(first) = records.first() else { return String::new() };
     let mut line =
@@ -108,7 +103,7 @@ fn summary(records: &[&Record]) -> String {
     for (name, time) in times {
         let mut all: Vec<f64> = records.iter().filter_map(|r| time(r)).collect();
         all.sort_by(f64::total_cmp);
-        // Of an even number the mean of the two in the middle.
+        // With an even count, the median is the mean of the two middle values.
         let middle = |i: usize| all.get(i).copied();
         let median =
             middle(all.len() / 2).zip(middle(all.len().saturating_sub(1) / 2)).map(|(a, b)| (a + b) / 2.0);
@@ -126,7 +121,7 @@ fn summary(records: &[&Record]) -> String {
     line
 }
 
-/// The record of a run that cannot be played here at all.
+/// Returns the record of a run that this machine cannot execute.
 pub fn skipped(plan: &Plan<'_>, why: &str) -> Record {
     let mut record = begin(plan);
     record.outcome = Outcome::Skipped;
@@ -134,7 +129,7 @@ pub fn skipped(plan: &Plan<'_>, why: &str) -> Record {
     record
 }
 
-/// Writes the records where they were asked for.
+/// Writes the records to `file`, if one was given.
 pub fn write(file: Option<&Path>, records: &[Record]) -> Result<()> {
     let Some(file) = file else { return Ok(()) };
     let text = serde_json::to_string_pretty(records)? + "\n";
@@ -145,11 +140,11 @@ pub fn write(file: Option<&Path>, records: &[Record]) -> Result<()> {
     std::fs::write(file, text).with_context(|| file.display().to_string())
 }
 
-/// 0 each run ended as it must, 1 a violation, 2 the rig's.
+/// Returns 0 if every run passed, 1 if a run failed, and otherwise 2 if the harness failed or skipped a run.
 pub fn exit_code<'a>(records: impl Iterator<Item = (Act, &'a Record)>) -> u8 {
     let worst = records.map(|(act, record)| match record.verdict(act.demand()) {
         Verdict::Passed => 0,
-        // A violation says more than a skip.
+        // A violation takes precedence over a skip.
         Verdict::NoResult => 1,
         Verdict::Broken => 2,
     });
@@ -163,16 +158,16 @@ pub fn exit_code<'a>(records: impl Iterator<Item = (Act, &'a Record)>) -> u8 {
 /// What a record says about Quorate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It did what it must.
+    /// Quorate behaved as expected.
     Passed,
-    /// Nothing: the rig failed, or skipped it.
+    /// The harness failed or skipped the run.
     NoResult,
-    /// A promise was broken, or the run ended otherwise than it must.
+    /// A promise was broken, or the outcome was unexpected.
     Broken,
 }
 
 impl Record {
-    /// What it says about Quorate, where the run may end in any of `demand`.
+    /// Judges the run, given the outcomes that are expected.
     pub fn verdict(&self, demand: &[Outcome]) -> Verdict {
         match self.outcome {
             _ if !self.violations.is_empty() => Verdict::Broken,
@@ -206,7 +201,7 @@ fn begin(plan: &Plan<'_>) -> Record {
     record
 }
 
-/// Plays one run.
+/// Executes one run.
 pub async fn one(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
     let act = plan.act;
     let mut record = begin(plan);
@@ -219,12 +214,12 @@ pub async fn one(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
     let within = RUN_WITHIN + act.duration(plan.ask.duration);
     let played = match tokio::time::timeout(within, played).await {
         Ok(played) => played,
-        Err(_) => Err(anyhow::anyhow!("the run did not end within {within:?}")),
+        Err(_) => Err(anyhow::anyhow!("the run did not finish within {within:?}")),
     };
     match played {
         Ok(()) if !record.fault_installed => {
             record.outcome = Outcome::RigFailed;
-            record.reason = format!("the fault was not installed; {}", record.reason);
+            record.reason = format!("the fault did not take effect; {}", record.reason);
         }
         Ok(()) => {}
         Err(error) => {
@@ -253,11 +248,11 @@ async fn play(
     let install = install::ensure(plan.flavor)?;
     let net = if reexec::is_inside() { Net::namespaces()? } else { Net::loopback() };
     if act.needs_maxscale() && crate::scenario::maxscale().is_none() {
-        return Err(RigError::Skipped("QUORATE_MAXSCALE names no program".into()).into());
+        return Err(RigError::Skipped("QUORATE_MAXSCALE is not set to a MaxScale program".into()).into());
     }
     let previous = match act.needs_previous() {
         true => Some(product::previous().ok_or_else(|| {
-            RigError::Skipped("QUORATE_CHAOS_PREVIOUS names no binary of an earlier release".into())
+            RigError::Skipped("QUORATE_CHAOS_PREVIOUS is not set to the binary of an earlier release".into())
         })?),
         false => None,
     };
@@ -311,7 +306,8 @@ async fn play(
     played.and(judged.map(drop))
 }
 
-/// Keeps what belongs to the record: beside its file, and under `target/chaos/failed` where it did not end as demanded.
+/// Saves a run's artefacts next to the `--json` file, and under `target/chaos/failed` if the run did not
+/// pass.
 fn keep(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Record) {
     let passed = record.verdict(plan.act.demand()) == Verdict::Passed;
     let beside = plan.ask.json.as_deref().filter(|file| *file != Path::new("-"));
@@ -334,7 +330,7 @@ fn keep(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Record) {
     }
 }
 
-/// Copies a run's story and every log of it to a place that stays.
+/// Copies a run's trace and logs to a permanent directory.
 fn copy(run_dir: &RunDir, name: &str, to: &Path, record: &Record) -> Result<()> {
     let _ = std::fs::remove_dir_all(to);
     std::fs::create_dir_all(to)?;
@@ -352,7 +348,7 @@ fn copy(run_dir: &RunDir, name: &str, to: &Path, record: &Record) -> Result<()> 
     Ok(())
 }
 
-/// Removes a run's data: a batch would fill the disk.
+/// Removes a run's data, which would otherwise fill the disk during a batch.
 fn clear(run_dir: &RunDir, name: &str) {
     if run_dir.is_kept() {
         return;

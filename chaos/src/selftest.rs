@@ -1,4 +1,4 @@
-//! The rig examines itself, without Quorate: real topologies, a client that follows, faults that take.
+//! Tests the harness itself, without Quorate: servers replicate, the client writes, and faults take effect.
 
 use crate::{
     client::Client,
@@ -18,7 +18,8 @@ use std::time::{Duration, Instant};
 
 const PATIENT: Duration = Duration::from_secs(30);
 
-/// Everything for each flavour; with `partitions` also the packet filters, which need a namespace of our own.
+/// Runs the self-test for each flavor. With `partitions` it also tests the packet filters, which need a
+/// namespace.
 pub async fn run(run: &RunDir, flavors: &[Flavor], partitions: bool) -> Result<()> {
     for flavor in flavors {
         let began = Instant::now();
@@ -49,11 +50,13 @@ async fn one(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<()> {
     }
     let killed = Instant::now();
     primary.kill().await?;
-    wait::until("the watch to miss the primary", PATIENT, async || watch.first(1, Seen::Silent, killed))
-        .await?;
+    wait::until("the poller to notice that the primary is down", PATIENT, async || {
+        watch.first(1, Seen::Silent, killed)
+    })
+    .await?;
     primary.launch(run)?;
     primary.wait_answer().await?;
-    ensure!(primary.is_read_only().await == Some(false), "a restarted primary comes back writable");
+    ensure!(primary.is_read_only().await == Some(false), "the restarted primary should be writable");
     let restarted = Instant::now();
     wait::until("writes after the restart", PATIENT, async || {
         client.acks().iter().any(|a| a.sent > restarted).then_some(())
@@ -68,26 +71,21 @@ async fn one(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<()> {
         let lost = acks.iter().filter(|a| !there.contains(&a.id.to_string())).count();
         ensure!(lost == 0, "{server} lacks {lost} of {} acknowledged writes", acks.len());
     }
-    ensure!(acks.iter().all(|a| a.server == 1), "somebody else acknowledged a write");
+    ensure!(acks.iter().all(|a| a.server == 1), "a server other than the primary acknowledged a write");
     let written: BTreeSet<i64> = gather::commits(&topology)?.iter().map(|commit| commit.id).collect();
     let unwritten = acks.iter().filter(|ack| !written.contains(&ack.id)).count();
-    ensure!(
-        unwritten == 0,
-        "{unwritten} acknowledged writes are in no binlog of their server, as the rig reads it"
-    );
+    ensure!(unwritten == 0, "{unwritten} acknowledged writes were not found in the binlogs");
     Ok(())
 }
 
-/// A stopped primary acknowledges nothing, and goes on when continued.
+/// Checks that a frozen primary acknowledges nothing, and continues after SIGCONT.
 async fn freeze(topology: &Topology, client: &Client) -> Result<()> {
     let primary = topology.server(1);
     primary.signal(Signal::STOP)?;
     primary.process().context("no process")?.wait_stopped().await?;
     let stopped = Instant::now();
-    wait::until("the client to give its connection up", PATIENT, async || {
-        client.is_searching().then_some(())
-    })
-    .await?;
+    wait::until("the client to drop its connection", PATIENT, async || client.is_searching().then_some(()))
+        .await?;
     let late = client.acks().iter().filter(|a| a.sent > stopped).count();
     ensure!(late == 0, "a stopped server acknowledged {late} writes");
     primary.signal(Signal::CONT)?;
@@ -97,7 +95,7 @@ async fn freeze(topology: &Topology, client: &Client) -> Result<()> {
     .await
 }
 
-/// A primary cut off acknowledges nothing to the client, and goes on when healed.
+/// Checks that a partitioned primary acknowledges nothing, and continues after the partition heals.
 async fn cut(topology: &Topology, client: &Client) -> Result<()> {
     ensure!(reexec::is_inside(), "not in a namespace");
     let cut = Cut::off(&topology.server(1).place)?;

@@ -24,13 +24,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// A mysqld or mariadbd of the rig.
+/// A mysqld or mariadbd started by the harness.
 pub struct Server {
     /// Position in the topology; 1 is the first primary.
     pub number: usize,
-    /// Where it runs.
+    /// IP address and network namespace.
     pub place: Place,
-    /// Its port.
     pub port: u16,
     install: Install,
     settings: Settings,
@@ -38,15 +37,15 @@ pub struct Server {
     socket: PathBuf,
     log: PathBuf,
     process: Mutex<Option<Arc<Proc>>>,
-    /// Options that it was given since it was first started.
+    /// Options added since the first start.
     added: Mutex<Vec<String>>,
 }
 
-/// Of a server that stands behind another's address.
+/// Options of a server that replaces another at the same address.
 const STRANGER: [&str; 2] = ["--server-id=199", "--read-only=ON"];
 
 impl Server {
-    /// Starts a server on a copy of the template; it may not answer yet.
+    /// Starts a server on a copy of the template, without waiting for it to respond.
     pub fn start(
         run: &RunDir,
         install: &Install,
@@ -81,7 +80,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Of its directory.
+    /// Returns the name of the data directory.
     fn data_name(&self) -> String {
         self.data.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
@@ -91,7 +90,7 @@ impl Server {
         self.launch_with(run, &[])
     }
 
-    /// The same with the configuration of a replica: clients cannot write to it.
+    /// Starts the process read-only, as a replica would be configured.
     pub fn launch_read_only(&self, run: &RunDir) -> Result<()> {
         self.launch_with(run, &["--read-only=ON"])
     }
@@ -117,7 +116,7 @@ impl Server {
         Ok(())
     }
 
-    /// Another server takes its place, address and port: empty, read-only, with an identity of its own. It must not run.
+    /// Replaces this stopped server by an empty, read-only one with a new identity at the same address.
     pub async fn replace(&self, run: &RunDir) -> Result<()> {
         std::fs::remove_dir_all(&self.data)?;
         template::copy(&template::ensure(run, &self.install).await?, &self.data)?;
@@ -126,7 +125,7 @@ impl Server {
         self.wait_answer().await
     }
 
-    /// From its next start on it is given these too.
+    /// Adds options that take effect at the next start.
     pub fn add_options(&self, options: &[&str]) {
         self.added().extend(options.iter().map(ToString::to_string));
     }
@@ -135,52 +134,51 @@ impl Server {
         self.added.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The family.
     pub fn flavor(&self) -> Flavor {
         self.install.flavor
     }
 
-    /// `HOST:PORT`, as clients and nodes know it.
+    /// Returns `HOST:PORT`, as clients and nodes use it.
     pub fn address(&self) -> String {
         format!("{}:{}", self.place.ip, self.port)
     }
 
-    /// A client's connection, over the network.
+    /// Returns a TCP connection for `account`.
     pub fn tcp(&self, account: Account, deadline: Duration) -> Db {
         let db = Db::new(&Address::Tcp(self.place.ip, self.port), account, deadline, self.install.release)
             .greeting(self.settings.greeting);
         if self.settings.tls == Tls::Used { db.over_tls() } else { db }
     }
 
-    /// The application's connection.
+    /// Returns a connection for the application account.
     pub fn app(&self, deadline: Duration) -> Db {
         self.tcp(APP, deadline)
     }
 
-    /// The same, by way of what listens on that port of this host.
+    /// Returns an application connection through a proxy on a local port.
     pub fn app_by_way_of(&self, port: u16, deadline: Duration) -> Db {
         let way = Address::Tcp(Ipv4Addr::LOCALHOST.into(), port);
         let db = Db::new(&way, APP, deadline, self.install.release).greeting(self.settings.greeting);
         if self.settings.tls == Tls::Used { db.over_tls() } else { db }
     }
 
-    /// The same for any account, in clear text.
+    /// Returns an unencrypted connection for `account` through a proxy on a local port.
     pub fn plain_by_way_of(&self, port: u16, account: Account, deadline: Duration) -> Db {
         Db::new(&Address::Tcp(Ipv4Addr::LOCALHOST.into(), port), account, deadline, self.install.release)
     }
 
-    /// The rig's own connection, through the file system: partitions do not touch it.
+    /// Returns the harness's root connection. It uses the Unix socket, which partitions do not affect.
     pub fn root(&self, deadline: Duration) -> Db {
         Db::new(&Address::Socket(self.socket.clone()), ROOT, deadline, self.install.release)
             .greeting(self.settings.greeting)
     }
 
-    /// The id in its binlog events.
+    /// Returns the server's `server_id`.
     pub fn server_id(&self) -> u32 {
         options::server_id(self.number)
     }
 
-    /// Its binlog files, oldest first.
+    /// Returns the binlog files, oldest first.
     pub fn binlogs(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(&self.data).into_iter().flatten().flatten();
         let is_log = |path: &PathBuf| {
@@ -192,20 +190,20 @@ impl Server {
         files
     }
 
-    /// Whether every statement is written to its general log.
+    /// Returns whether the general log is enabled.
     pub fn keeps_general_log(&self) -> bool {
         self.settings.general_log
     }
 
-    /// Where `general_log` writes when it is on.
+    /// Returns the path of the general log.
     pub fn general_log(&self) -> PathBuf {
         self.data.join("general.log")
     }
 
-    /// Waits until it answers a query.
+    /// Waits until the server responds to a query.
     pub async fn wait_answer(&self) -> Result<()> {
         let mut db = self.root(Duration::from_secs(2));
-        let what = format!("{self} to answer");
+        let what = format!("{self} to respond");
         let answered = wait::until(&what, Duration::from_secs(60), async || {
             if self.process().is_none_or(|p| p.ended()) {
                 Some(false)
@@ -216,45 +214,45 @@ impl Server {
         if answered.await? {
             Ok(())
         } else {
-            Err(anyhow!("{self} ended while starting:\n{}", tail(&self.log)))
+            Err(anyhow!("{self} exited while starting:\n{}", tail(&self.log)))
         }
     }
 
-    /// SIGKILL, seen done.
+    /// Sends SIGKILL and waits until the process has exited.
     pub async fn kill(&self) -> Result<()> {
-        let process = self.process().with_context(|| format!("{self} does not run"))?;
+        let process = self.process().with_context(|| format!("{self} is not running"))?;
         process.kill()?;
         process.wait_end(Duration::from_secs(10)).await
     }
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        self.process().with_context(|| format!("{self} does not run"))?.signal(signal)
+        self.process().with_context(|| format!("{self} is not running"))?.signal(signal)
     }
 
-    /// The process, when it was started and not replaced.
+    /// Returns the most recently started process.
     pub fn process(&self) -> Option<Arc<Proc>> {
         self.slot().clone()
     }
 
-    /// Whether it refuses ordinary writes; `None` when it cannot be asked.
+    /// Returns whether the server refuses ordinary writes; `None` if it does not respond.
     pub async fn is_read_only(&self) -> Option<bool> {
         let value = self.root(Duration::from_secs(2)).value(self.flavor().is_read_only()).await.ok()??;
         Some(value != "0")
     }
 
-    /// Its report as a replica; of the first channel, where it has several.
+    /// Returns the replica status of the first channel.
     pub async fn replica_status(&self) -> Option<ReplicaStatus> {
         self.channels().await.into_iter().next()
     }
 
-    /// What it says of each of its channels; nothing, too, where it does not answer.
+    /// Returns the status of each channel; empty if the server does not respond.
     pub async fn channels(&self) -> Vec<ReplicaStatus> {
         let rows = self.root(Duration::from_secs(2)).named(self.flavor().replica_status()).await;
         rows.unwrap_or_default().iter().map(ReplicaStatus::read).collect()
     }
 
-    /// Runs statements as the rig's administrator.
+    /// Runs statements as root.
     pub async fn admin(&self, statements: &[&str]) -> Result<()> {
         let mut db = self.root(Duration::from_secs(30));
         for statement in statements {

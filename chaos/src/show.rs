@@ -1,4 +1,4 @@
-//! `up` and `demo`: the same stage as the scenarios, for people to look at.
+//! `cargo chaos up` and `cargo chaos demo`: the scenarios' test environment, for interactive use.
 
 use crate::{
     depth::Depth,
@@ -18,11 +18,10 @@ use anyhow::{Context, Result};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// What to put on stage.
+/// The parameters of `up` and `demo`.
 pub struct Show {
-    /// Which servers.
     pub flavor: Flavor,
-    /// How many nodes.
+    /// Number of nodes.
     pub nodes: u64,
     /// The topology.
     pub shape: Shape,
@@ -61,24 +60,24 @@ impl Show {
         self.leave_running(&stage).await
     }
 
-    /// One failover from beginning to end, told as it happens.
+    /// Runs one failover from beginning to end and prints what happens.
     pub async fn demo(&self, run_dir: &RunDir, keep: bool) -> Result<()> {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
         say(&format!(
-            "Starting {} nodes, and {} {}: one primary, three replicas.",
-            self.nodes, self.flavor, install.release
+            "Starting {} Quorate nodes and a {} {} cluster: one primary, {} replicas.",
+            self.nodes,
+            self.flavor,
+            install.release,
+            self.shape.replicas + self.shape.below_first
         ));
         let mut stage = self.stage(run_dir, &install, &net).await?;
         let cluster = stage.primary().address();
         let proxy = Proxy::start(&stage)?;
         let app = App::start(&stage, &proxy).await?;
         say(
-            "The topology, as the group sees it. A client tries every server and writes to the primary each 5 ms; an application",
+            "The topology as Quorate sees it. Two clients write every 5 ms. One finds the\n   primary by trying each server; the other knows only the address of",
         );
-        println!(
-            "   does the same through `quorate proxy --listen 127.0.0.1:{}={cluster}`, and knows no server.",
-            proxy.port
-        );
+        println!("   `quorate proxy --listen 127.0.0.1:{}={cluster}`.", proxy.port);
         self.print(&stage, &["topology", &cluster])?;
 
         say(&format!("Killing the primary {cluster} (kill -9).",));
@@ -92,7 +91,7 @@ impl Show {
         stage.await_recovery(&[1], since).await?;
         stage.read_event_times(&gather::events(&stage.group).await.unwrap_or_default());
         if let Ok(mut follow) = follow {
-            // One moment for the last line to be printed.
+            // Give the last event time to be printed.
             tokio::time::sleep(Duration::from_millis(200)).await;
             let _ = follow.kill();
             let _ = follow.wait();
@@ -102,24 +101,24 @@ impl Show {
             anyhow::bail!("the primary was not replaced: {}\n{}", record.reason, stage.group.log_tails());
         }
         let at = |t: Option<f64>| t.map_or("-".to_string(), |t| format!("{t:.0} ms"));
-        say("Replaced. Milliseconds from the kill:");
-        println!("  seen dead by the first node   {}", at(record.detected_ms));
-        println!("  recovery committed            {}", at(record.started_ms));
+        say("Failover complete. Time since the kill:");
+        println!("  failure detected              {}", at(record.detected_ms));
+        println!("  recovery started              {}", at(record.started_ms));
         println!("  new primary accepts writes    {}", at(record.writable_ms));
-        println!("  the client's first new write  {}", at(record.first_write_ms));
-        println!("  every replica follows it      {}", at(record.repointed_ms));
+        println!("  first client write succeeds   {}", at(record.first_write_ms));
+        println!("  all replicas repointed        {}", at(record.repointed_ms));
         let now = stage.primary().address();
         app.wait_writes(stage.primary().server_id(), since).await?;
-        println!("The application, led to {now} by the proxy: {}", app.story(since));
+        println!("The proxy now routes to {now}. Its client saw {}.", app.story(since));
         self.wait_calm(&stage).await;
         self.print(&stage, &["topology", &now])?;
 
-        say("A second automatic failover is blocked until a person has looked.");
+        say("A cooldown now blocks further automatic failovers of this cluster.");
         self.print(&stage, &["clusters"])?;
         say("Acknowledging.");
         self.print(&stage, &["ack", "--cluster", &now, "--comment", "demo"])?;
 
-        say("The old primary comes back, writable, as its init system would start it.");
+        say("Restarting the old primary. It comes back writable, as it would in production.");
         stage
             .old_primary_returns(1, async |stage| {
                 let old = stage.topology.server(1);
@@ -129,29 +128,29 @@ impl Show {
             .await?;
         let acked = stage.record.returned_acks_ms.unwrap_or(0.0);
         let quarantined = stage.topology.server(1).replica_status().await.is_none_or(|s| s.source != now);
-        let fate = if quarantined {
-            "quarantined: it holds writes that never left it"
+        let result = if quarantined {
+            "quarantined, because it has writes that no replica received"
         } else {
             "rejoined as a replica"
         };
-        println!("  it accepted writes for {acked:.0} ms, was fenced, and is {fate}");
+        println!("  It accepted writes for {acked:.0} ms, was fenced, and has been {result}.");
         self.wait_calm(&stage).await;
         self.print(&stage, &["topology", &now])?;
         for violation in &stage.record.violations {
-            println!("  NOT AS PROMISED: {violation}");
+            println!("  VIOLATION: {violation}");
         }
         if keep {
             return self.leave_running(&stage).await;
         }
-        say("Done; everything is stopped and removed.");
+        say("Done. All servers and nodes are stopped and removed.");
         if stage.record.violations.is_empty() {
             Ok(())
         } else {
-            anyhow::bail!("the demo did not end as promised")
+            anyhow::bail!("the demo ended with violations")
         }
     }
 
-    /// Gives the group a moment to look at every server again, so that what is printed is what is true by now.
+    /// Waits briefly until the group has probed every server again, so that the printed topology is current.
     async fn wait_calm(&self, stage: &Stage<'_>) {
         let _ = wait::every(
             Duration::from_millis(100),
@@ -172,7 +171,7 @@ impl Show {
     async fn leave_running(&self, stage: &Stage<'_>) -> Result<()> {
         let program = self.product.program.display();
         let primary = stage.primary();
-        say("Running. In another shell:");
+        say("Everything is running. Try these commands in another shell:");
         println!("  export QUORATE_ENDPOINTS={}", stage.group.endpoints().join(","));
         for verb in [
             "nodes status",
@@ -189,7 +188,7 @@ impl Show {
             println!("  curl -N http://{}/api/v1/events", node.http_endpoint());
         }
         for node in &stage.group.nodes {
-            println!("  http://{}/    # the page of node {}", node.http_endpoint(), node.id);
+            println!("  http://{}/    # web UI of node {}", node.http_endpoint(), node.id);
         }
         for server in &stage.topology.servers {
             if let Some(process) = server.process() {

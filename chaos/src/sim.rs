@@ -1,42 +1,43 @@
-//! `cargo chaos sim`: builds the simulation with its own profile and runs it. The simulation itself is `tests/sim`, which
-//! knows nothing of this rig.
+//! `cargo chaos sim`: builds the simulation with its own profile and runs it. The simulation is in
+//! `tests/sim` and does not depend on this harness.
 
 use crate::{paths, targets, tuned};
 use anyhow::Result;
 use clap::Args;
 use std::{path::PathBuf, process::Command};
 
-/// What is handed on to the simulation.
+/// Arguments that are passed to the simulation.
 #[derive(Args)]
 pub struct SimArgs {
-    /// Which tier: `a` is the model log, `b` the product's own Raft
+    /// Tier: `a` uses a model of the Raft log, `b` uses Quorate's real Raft
     #[arg(long, default_value = "a")]
     tier: String,
-    /// Runs of this kind only: `storm`, `observers` (only the nodes' view, or one direction of it, is harmed) or `flap`
+    /// Only this kind of run: `storm`, `observers` (faults affect only the nodes' view of the servers) or
+    /// `flap`
     #[arg(long)]
     kind: Option<String>,
-    /// Seeds, as A..B (B not among them)
+    /// Range of seeds, as A..B (B excluded)
     #[arg(long, required_unless_present = "seed")]
     seeds: Option<String>,
-    /// One seed, with what happened where a promise is broken
+    /// Run one seed, and print its trace if a promise is broken
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// With that seed: all that happened, whatever comes of it
+    /// Print the whole trace of --seed, even if it passes
     #[arg(long, requires = "seed")]
     verbose: bool,
-    /// Seeds at once
+    /// Number of seeds to run in parallel
     #[arg(long, default_value_t = 1)]
     jobs: usize,
-    /// The profile of ordinary tests: built at once, a fifth as fast
+    /// Use the ordinary test profile: quick to build, but five times slower
     #[arg(long)]
     dev: bool,
-    /// Built with a profile of itself: a fifth faster, for ranges of many thousands of seeds. The first time builds twice and
-    /// needs llvm-profdata (Debian's package llvm-N, of rustc's LLVM)
+    /// Use profile-guided optimization: 20% faster, for many thousands of seeds. The first use builds twice
+    /// and needs llvm-profdata of rustc's LLVM version (Debian package llvm-N)
     #[arg(long, conflicts_with = "dev")]
     tuned: bool,
 }
 
-/// Builds and runs it; its exit code is this one's.
+/// Builds and runs the simulation, and returns its exit code.
 pub fn run(args: &SimArgs) -> Result<u8> {
     let program = if args.tuned { tuned::build()? } else { build("sim", args.dev)? };
     let mut command = Command::new(program);
@@ -57,7 +58,8 @@ pub fn run(args: &SimArgs) -> Result<u8> {
     Ok(status.code().map_or(2, |code| code as u8))
 }
 
-/// Builds a test target of the product, with the simulation's profile or that of ordinary tests; returns its program.
+/// Builds a test target of Quorate with the simulation's profile or the test profile, and returns its
+/// executable.
 pub fn build(target: &str, dev: bool) -> Result<PathBuf> {
     let programs = targets::build(if dev { "dev" } else { "sim" }, None, &[target].into())?;
     Ok(programs[target].clone())

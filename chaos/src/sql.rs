@@ -1,7 +1,8 @@
-//! One connection to one server, with a deadline on everything.
+//! A connection to a server, with a timeout on every operation.
 //!
-//! mysql_async is not cancel-safe: after a time-out the next answer on the same connection belongs to the previous
-//! question. So the connection is taken out of its slot for each query and put back only after a whole answer.
+//! mysql_async is not cancel-safe: after a timeout, the next response on the connection belongs to the
+//! previous query. The connection is therefore taken out for each query and put back only after a complete
+//! response.
 
 pub mod dialect;
 
@@ -14,11 +15,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The rig's own account, with every right.
+/// The harness's own account, with all privileges.
 pub const ROOT: Account = Account { user: "root", password: "rig-root-4711" };
-/// What the nodes log in with.
+/// The account of the nodes.
 pub const QUORATE: Account = Account { user: "quorate", password: "canary-servers-2e7c91" };
-/// What replicas log in with.
+/// The replication account.
 pub const REPL: Account = Account { user: "repl", password: "canary-replication-b804d3" };
 /// An ordinary application.
 pub const APP: Account = Account { user: "app", password: "app-writes-1138" };
@@ -28,7 +29,6 @@ pub const APP: Account = Account { user: "app", password: "app-writes-1138" };
 pub struct Account {
     /// User name, at any host.
     pub user: &'static str,
-    /// Its password.
     pub password: &'static str,
 }
 
@@ -37,26 +37,25 @@ pub struct Account {
 pub enum Address {
     /// Over the network, as clients do.
     Tcp(IpAddr, u16),
-    /// Through the file system, which no firewall rule touches.
+    /// Through a Unix socket, which firewall rules do not affect.
     Socket(PathBuf),
 }
 
 /// A row by column name.
 pub type Named = BTreeMap<String, Option<String>>;
 
-/// How a query ended, other than well.
+/// The error of a query.
 #[derive(Debug)]
 pub enum SqlError {
-    /// The server said no.
+    /// The server returned an error.
     Server {
         /// MySQL's error number.
         code: u16,
-        /// Its words.
         message: String,
     },
     /// The connection failed: refused, reset, closed.
     Io(String),
-    /// No answer in time; whether the statement took effect is unknown.
+    /// The server did not respond in time; whether the statement took effect is unknown.
     Timeout,
 }
 
@@ -65,7 +64,7 @@ impl fmt::Display for SqlError {
         match self {
             SqlError::Server { code, message } => write!(f, "server error {code}: {message}"),
             SqlError::Io(why) => write!(f, "connection: {why}"),
-            SqlError::Timeout => f.write_str("no answer in time"),
+            SqlError::Timeout => f.write_str("no response in time"),
         }
     }
 }
@@ -81,7 +80,8 @@ pub struct Db {
 }
 
 impl Db {
-    /// Nothing is opened yet. `deadline` bounds connecting and each query, one by one.
+    /// Creates the connection without opening it. `deadline` applies separately to connecting and to each
+    /// query.
     pub fn new(address: &Address, account: Account, deadline: Duration, release: Release) -> Db {
         let builder = OptsBuilder::default()
             .user(Some(account.user))
@@ -98,13 +98,13 @@ impl Db {
         Db { opts: builder.into(), deadline, release, conn: None }
     }
 
-    /// Each connection begins with this statement.
+    /// Sets a statement to run at the start of each connection.
     pub fn greeting(self, statement: Option<&str>) -> Db {
         let setup: Vec<String> = statement.into_iter().map(str::to_owned).collect();
         Db { opts: OptsBuilder::from_opts(self.opts).setup(setup).into(), ..self }
     }
 
-    /// Over TLS, whoever the server is.
+    /// Enables TLS without verifying the server's certificate.
     pub fn over_tls(self) -> Db {
         let tls = SslOpts::default().with_danger_accept_invalid_certs(true);
         Db { opts: OptsBuilder::from_opts(self.opts).ssl_opts(tls).into(), ..self }
@@ -115,19 +115,19 @@ impl Db {
         self.rows(sql).await.map(|_| ())
     }
 
-    /// The first column of the first row.
+    /// Returns the first column of the first row.
     pub async fn value(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
         let rows = self.rows(sql).await?;
         Ok(rows.first().and_then(|row| row.as_ref(0)).and_then(text))
     }
 
-    /// The first column of every row.
+    /// Returns the first column of every row.
     pub async fn column(&mut self, sql: &str) -> Result<Vec<String>, SqlError> {
         let rows = self.rows(sql).await?;
         Ok(rows.iter().filter_map(|row| row.as_ref(0).and_then(text)).collect())
     }
 
-    /// Every row, by column name.
+    /// Returns every row, by column name.
     pub async fn named(&mut self, sql: &str) -> Result<Vec<Named>, SqlError> {
         let rows = self.rows(sql).await?;
         let name = |row: &Row, i: usize| row.columns_ref()[i].name_str().into_owned();
@@ -164,7 +164,7 @@ impl Db {
 
 fn sort(error: Error) -> SqlError {
     match error {
-        // 1053, 1927, 3169: shutdown or killed; the connection is over.
+        // Errors 1053, 1927 and 3169 mean shutdown or a killed session, so the connection is gone.
         Error::Server(e) if ![1053, 1927, 3169].contains(&e.code) => {
             SqlError::Server { code: e.code, message: e.message }
         }

@@ -1,4 +1,5 @@
-//! What people do to a server: sessions that hold something, changes that stay with it, restarts with other options.
+//! Changes that operators make to a server: sessions that hold locks, local changes, and additional servers
+//! and channels.
 
 use super::Server;
 use crate::{net::Net, run_dir::RunDir, sql::Db, template, wait};
@@ -6,12 +7,11 @@ use anyhow::{Context, Result};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Of a person at a terminal.
 const PATIENT: Duration = Duration::from_secs(30);
 
 impl Server {
-    /// A person's session that ran these statements and stays open: what it holds (a lock, a transaction) is held until it
-    /// is given back or dropped.
+    /// Runs statements in a root session and returns it. Their locks and transactions last until they are
+    /// released or the session is dropped.
     pub async fn hold(&self, statements: &[&str]) -> Result<Db> {
         let mut session = self.root(PATIENT);
         for statement in statements {
@@ -20,16 +20,16 @@ impl Server {
         Ok(session)
     }
 
-    /// Changes this server alone: nothing goes into its binlog, and read-only stands in nobody's way. An account's grants,
-    /// a stray row, a table that lacks.
+    /// Runs statements on this server only, without binary logging and even if it is read-only: for example
+    /// to change grants, add a stray row or drop a table.
     pub async fn locally(&self, statements: &[&str]) -> Result<()> {
         let mut session = self.hold(&["SET SESSION sql_log_bin=0"]).await?;
-        let closed = match self.flavor().is_closed_to_administrators() {
+        let is_super_read_only = match self.flavor().is_closed_to_administrators() {
             Some(query) => session.value(query).await?.is_some_and(|value| value == "1"),
             None => false,
         };
-        if closed {
-            // Applications stay out: read_only stays on.
+        if is_super_read_only {
+            // `read_only` stays on, so applications still cannot write.
             session.exec("SET GLOBAL super_read_only=OFF").await?;
         }
         let mut done = Ok(());
@@ -39,13 +39,14 @@ impl Server {
                 break;
             }
         }
-        if closed {
+        if is_super_read_only {
             session.exec("SET GLOBAL super_read_only=ON").await?;
         }
         done
     }
 
-    /// Another server of the same program: its own data, in no cluster, with further options. It ends when it is dropped.
+    /// Starts another server of the same version, with its own data and extra options, outside any cluster.
+    /// It is killed when dropped.
     pub async fn outsider(
         &self,
         run: &RunDir,
@@ -63,20 +64,23 @@ impl Server {
         Ok(Arc::new(server))
     }
 
-    /// Makes it a replica of `source` on a channel of that name; what it follows on others it goes on following.
+    /// Makes this server replicate from `source` on the named channel. Other channels are left unchanged.
     pub async fn follow(&self, source: &Server, channel: &str) -> Result<()> {
         let heartbeat = Duration::from_millis(500);
         let change =
             self.flavor().change_source(&source.place.ip.to_string(), source.port, heartbeat, channel);
         self.admin(&[&change, &self.flavor().start_replica(channel), self.flavor().set_read_only()]).await?;
         let address = source.address();
-        wait::every(Duration::from_millis(20), &format!("{self} to follow {address}"), PATIENT, async || {
-            self.follows(&address).await.then_some(())
-        })
+        wait::every(
+            Duration::from_millis(20),
+            &format!("{self} to replicate from {address}"),
+            PATIENT,
+            async || self.follows(&address).await.then_some(()),
+        )
         .await
     }
 
-    /// Whether one of its channels replicates from that address, both threads running.
+    /// Returns whether a channel replicates from `address` with both threads running.
     pub async fn follows(&self, address: &str) -> bool {
         self.channels().await.iter().any(|channel| channel.source == address && channel.is_running())
     }

@@ -1,30 +1,31 @@
-//! Command lines of servers: small, quick to start, and with GTID replication as shops run it.
+//! Command-line options of the servers: small, quick to start, and with typical GTID replication settings.
 
 use crate::{flavor::Flavor, install::Install};
 use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-/// How servers and their clients are connected.
+/// How TLS is used between servers and their clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tls {
-    /// As the server comes: MySQL makes certificates of its own, MariaDB has none.
+    /// The server's default: MySQL generates its own certificates, and MariaDB has none.
     #[default]
     AsItComes,
-    /// Certificates of the run's authority; replicas use them, nodes and clients do not.
+    /// Servers have certificates from the run's CA. Replicas use TLS; nodes and clients do not.
     Offered,
-    /// The same, and everybody uses them.
+    /// Servers have certificates from the run's CA, and all connections use TLS.
     Used,
 }
 
-/// What a topology's description says about its servers.
+/// The configuration of a topology's servers.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     /// Wait for this many acknowledgements; asynchronous when absent.
     pub semi_sync: Option<u32>,
-    /// Flush on each commit, and performance_schema on: as a careful shop runs it.
+    /// Flush on each commit and enable performance_schema, as in production.
     pub durable: bool,
-    /// Come back read-only after a restart. Off as in most shops, so that a returned old primary accepts writes.
+    /// Start read-only. Off by default, as in most installations, so that a restarted old primary accepts
+    /// writes.
     pub restart_read_only: bool,
     /// MySQL loads what `SET PERSIST` wrote, which it ignores under `--no-defaults`.
     pub loads_persisted: bool,
@@ -34,9 +35,9 @@ pub struct Settings {
     pub net_timeout: Option<u32>,
     /// TLS of the servers.
     pub tls: Tls,
-    /// What every session of the rig and its clients says first.
+    /// A statement that every session of the harness and its clients runs first.
     pub greeting: Option<&'static str>,
-    /// Further options of some servers, by number.
+    /// Extra options of individual servers, by server number.
     pub own: Vec<(usize, String)>,
 }
 
@@ -49,18 +50,18 @@ pub fn load_persisted(flavor: Flavor, args: &mut [OsString]) {
     }
 }
 
-/// Where the program finds its own files, and its data.
+/// Returns the options that locate the program's files and its data.
 pub fn base(install: &Install, data: &Path) -> Vec<OsString> {
     let with = |name: &str, path: &Path| {
         let mut word = OsString::from(format!("--{name}="));
         word.push(path);
         word
     };
-    // One a server: a MariaDB that starts deletes the temporary tables of every other one in the same directory.
+    // Each server needs its own tmpdir, because a starting MariaDB deletes all temporary tables in it.
     let mut tmp = data.as_os_str().to_owned();
     tmp.push(".tmp");
     let tmp = PathBuf::from(tmp);
-    // Where it cannot be made, the server says so in its own log.
+    // If this fails, the server reports it in its own log.
     let _ = std::fs::create_dir_all(&tmp);
     let mut args = vec![
         OsString::from(NO_DEFAULTS),
@@ -79,7 +80,7 @@ pub fn base(install: &Install, data: &Path) -> Vec<OsString> {
     args
 }
 
-/// A running server of this data directory: memory and disk use kept small.
+/// Returns the options for running a server on this data directory with little memory and disk.
 pub fn program(install: &Install, data: &Path, socket: &Path) -> Vec<OsString> {
     let mut args = base(install, data);
     let mut socket_word = OsString::from("--socket=");
@@ -91,25 +92,25 @@ pub fn program(install: &Install, data: &Path, socket: &Path) -> Vec<OsString> {
     args
 }
 
-/// A member of a topology.
+/// Returns the options of a member of a topology.
 pub fn member(install: &Install, settings: &Settings, number: usize, ip: IpAddr, port: u16) -> Vec<OsString> {
-    let place = [
+    let identity = [
         format!("--port={port}"),
         format!("--bind-address={ip}"),
         format!("--server-id={}", server_id(number)),
         format!("--report-host={ip}"),
         format!("--report-port={port}"),
     ];
-    let wished = as_wished(install.flavor, settings, number);
-    place.into_iter().chain(wished).map(|option| install.release.words(&option).into()).collect()
+    let configured = as_wished(install.flavor, settings, number);
+    identity.into_iter().chain(configured).map(|option| install.release.words(&option).into()).collect()
 }
 
-/// What tells its transactions apart in a binlog.
+/// Returns the `server_id` of the server with this number.
 pub fn server_id(number: usize) -> u32 {
     100 + number as u32
 }
 
-/// Every option of a first primary but those that say who and where it is.
+/// Returns the options of the first primary, except for its identity and address.
 pub fn named(flavor: Flavor, settings: &Settings) -> Vec<String> {
     small(flavor).into_iter().map(str::to_owned).chain(as_wished(flavor, settings, 1)).collect()
 }
@@ -163,8 +164,9 @@ fn as_wished(flavor: Flavor, settings: &Settings, number: usize) -> Vec<String> 
     args
 }
 
-/// Semi-sync that never degrades: the longest time-out, and waiting even without replicas. The source's side is on
-/// for the first primary only, since a replica with it on would wait for acknowledgements of what it applies.
+/// Returns options for semi-sync that never falls back to asynchronous: the longest timeout, and waiting even
+/// without replicas. Only the first primary enables the source side, because a replica with it enabled would
+/// wait for acknowledgements of what it applies.
 fn semi_sync(flavor: Flavor, count: u32, is_first_primary: bool) -> Vec<String> {
     let source = if is_first_primary { "ON" } else { "OFF" };
     match flavor {

@@ -1,4 +1,4 @@
-//! The statements in which the two flavours differ, as the rig needs them.
+//! The statements of the harness that differ between the two flavors.
 
 use super::{Named, REPL};
 use crate::flavor::Flavor;
@@ -46,7 +46,7 @@ impl Flavor {
         }
     }
 
-    /// The replica's own report, a row for each channel.
+    /// Shows the replica status, with one row per channel.
     pub fn replica_status(self) -> &'static str {
         match self {
             Flavor::Mysql => "SHOW REPLICA STATUS",
@@ -54,7 +54,7 @@ impl Flavor {
         }
     }
 
-    /// Refuses writes from everyone but administrators.
+    /// Makes the server read-only (`super_read_only` on MySQL).
     pub fn set_read_only(self) -> &'static str {
         match self {
             Flavor::Mysql => "SET GLOBAL super_read_only=ON",
@@ -62,12 +62,12 @@ impl Flavor {
         }
     }
 
-    /// 1 when administrators are refused too; where there is such a thing.
+    /// Queries `super_read_only`, which only MySQL has.
     pub fn is_closed_to_administrators(self) -> Option<&'static str> {
         (self == Flavor::Mysql).then_some("SELECT @@super_read_only")
     }
 
-    /// 1 when ordinary accounts are refused.
+    /// Queries whether ordinary accounts cannot write.
     pub fn is_read_only(self) -> &'static str {
         match self {
             Flavor::Mysql => "SELECT @@read_only OR @@super_read_only OR @@offline_mode",
@@ -75,7 +75,7 @@ impl Flavor {
         }
     }
 
-    /// Forgets all binary logs and GTIDs.
+    /// Deletes all binary logs and GTIDs.
     pub fn reset_binary_logs(self) -> &'static str {
         match self {
             Flavor::Mysql => "RESET BINARY LOGS AND GTIDS",
@@ -83,7 +83,7 @@ impl Flavor {
         }
     }
 
-    /// What a change by anybody would alter; compared before and after scenarios in which nothing may happen.
+    /// Queries the settings that are compared before and after scenarios in which nothing may change.
     pub fn settings(self) -> &'static str {
         match self {
             Flavor::Mysql => {
@@ -96,7 +96,7 @@ impl Flavor {
         }
     }
 
-    /// What the server executed, as text.
+    /// Queries the executed GTID set or position.
     pub fn executed(self) -> &'static str {
         match self {
             Flavor::Mysql => "SELECT REPLACE(@@global.gtid_executed, '\\n', '')",
@@ -104,7 +104,7 @@ impl Flavor {
         }
     }
 
-    /// Starts acknowledging commits only after `count` replicas have them; the time-out is practically never.
+    /// Makes commits wait for `count` replicas, with a practically infinite timeout.
     pub fn enable_semi_sync_source(self, count: u32) -> Vec<String> {
         match self {
             Flavor::Mysql => vec![
@@ -115,7 +115,7 @@ impl Flavor {
         }
     }
 
-    /// Lets a replica acknowledge nothing, from its next connection on.
+    /// Disables the replica side of semi-sync, from the next connection on.
     pub fn acknowledge_nothing(self) -> &'static str {
         match self {
             Flavor::Mysql => "SET GLOBAL rpl_semi_sync_replica_enabled=OFF",
@@ -123,7 +123,7 @@ impl Flavor {
         }
     }
 
-    /// How many semi-sync replicas the source counts.
+    /// Queries the number of connected semi-sync replicas.
     pub fn semi_sync_clients(self) -> &'static str {
         match self {
             Flavor::Mysql => "SHOW STATUS LIKE 'Rpl_semi_sync_source_clients'",
@@ -132,18 +132,18 @@ impl Flavor {
     }
 }
 
-/// The part of a replica's report the rig looks at, by either flavour's names.
+/// The fields of the replica status that the harness uses, for both flavors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     /// The channel's name; empty for the default one.
     pub channel: String,
-    /// Source's port; every server of the rig has its own address.
+    /// The source's `HOST:PORT`.
     pub source: String,
-    /// `Yes`, `No`, `Connecting`.
+    /// State of the IO thread: `Yes`, `No` or `Connecting`.
     pub receiver: String,
-    /// `Yes`, `No`.
+    /// State of the SQL thread: `Yes` or `No`.
     pub applier: String,
-    /// Whether the channel is to use TLS.
+    /// Whether the channel is configured for TLS.
     pub tls: bool,
     /// Last error of either thread.
     pub error: String,
@@ -170,7 +170,7 @@ impl ReplicaStatus {
         }
     }
 
-    /// Both threads run.
+    /// Returns whether both threads run.
     pub fn is_running(&self) -> bool {
         self.receiver == "Yes" && self.applier == "Yes"
     }
