@@ -1,4 +1,5 @@
-//! One run's stage: a topology, a group that watches it, the client, the watch, and the record being written.
+//! The test environment of one run: servers, the group that monitors them, the clients, the poller and the
+//! run's record.
 
 use crate::{
     act::Act,
@@ -25,33 +26,33 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// What a run is set up from.
+/// The parameters from which a test environment is created.
 pub struct Setup<'a> {
     /// This process's directory.
     pub run_dir: &'a RunDir,
-    /// The servers.
+    /// The server installation.
     pub install: &'a Install,
     /// Loopback or namespaces.
     pub net: &'a Net,
-    /// What each node is given: the binary under test above all.
+    /// The binary and configuration of the nodes.
     pub kit: Kit,
     /// The topology.
     pub shape: Shape,
-    /// How many nodes.
+    /// Number of nodes.
     pub nodes: u64,
-    /// For names of directories.
+    /// Prefix of directory names.
     pub name: String,
     /// Seed of this run.
     pub seed: u64,
-    /// Where nodes with pause points and the rig talk.
+    /// Directory through which paused nodes and the harness signal each other.
     pub pause_dir: Option<PathBuf>,
-    /// How much is written down.
+    /// How much evidence is collected.
     pub depth: Depth,
-    /// What will be played; nothing, for people who play themselves.
+    /// The test case; `None` for interactive use.
     pub act: Option<Act>,
 }
 
-/// What a run may do to the clients, whatever the durability mode.
+/// What clients are guaranteed in a run, in any durability mode.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Terms {
     /// No acknowledged write may be lost.
@@ -60,7 +61,7 @@ pub struct Terms {
     pub may_overlap: bool,
 }
 
-/// Everything on stage.
+/// The test environment of one run.
 pub struct Stage<'a> {
     /// This process's directory.
     pub run_dir: &'a RunDir,
@@ -72,42 +73,42 @@ pub struct Stage<'a> {
     pub topology: Topology,
     /// The nodes.
     pub group: Group,
-    /// Choices of this run.
+    /// Source of the run's random choices.
     pub rng: StdRng,
-    /// What will be written.
+    /// The run's result so far.
     pub record: Record,
-    /// Present while it writes.
+    /// The clients, while they write.
     pub client: Option<Client>,
-    /// Present once the load has begun.
+    /// The poller of the servers, once the clients have started.
     pub watch: Option<Watch>,
     /// The moment of the fault.
     pub fault: Option<Instant>,
-    /// Semi-sync acknowledgements, when on: then no acknowledged write may be lost.
+    /// Whether semi-sync is enabled, in which case no acknowledged write may be lost.
     pub semi_sync: bool,
     /// Number of the server the clients should be on at the end.
     pub primary: usize,
-    /// Where nodes with pause points and the rig talk.
+    /// Directory through which paused nodes and the harness signal each other.
     pub pause_dir: Option<PathBuf>,
-    /// How much is written down.
+    /// How much evidence is collected.
     pub depth: Depth,
-    /// What the run may do to the clients.
+    /// What clients are guaranteed in this run.
     pub terms: Terms,
     /// Watches the nodes' memory and disk.
     pub meter: Meter,
     /// Servers that were cut off with the old primary.
     pub cut_off: Vec<usize>,
-    /// Nodes that were thawed.
+    /// Nodes that were frozen and resumed.
     pub thawed: Vec<Thawed>,
-    /// What the rig did, and when (Unix milliseconds).
+    /// The harness's actions, with their times in Unix milliseconds.
     pub told: Vec<(f64, String)>,
     /// How long a scenario of variable length runs.
     pub duration: Duration,
 }
 
-/// A recovery must be over within this; tests assert facts, not durations.
+/// Timeout of a recovery. It is generous, because the tests assert results and not durations.
 pub const RECOVER_WITHIN: Duration = Duration::from_secs(60);
 
-/// How often it is looked whether a cluster is at rest.
+/// Interval at which the primary is polled for the ownership marker.
 const AT_REST: Duration = Duration::from_secs(1);
 
 impl<'a> Stage<'a> {
@@ -150,13 +151,14 @@ impl<'a> Stage<'a> {
     async fn get_ready(&mut self, act: Option<Act>) -> Result<()> {
         self.group.init().await.context("the group did not form")?;
         if let Some(act) = act {
-            act.prepare(self).await.context("before the group hears of the servers")?;
+            act.prepare(self).await.context("preparing the servers before discovery")?;
         }
-        // Any server will do; a replica shows that both directions are followed.
+        // Discover through a random server. Starting at a replica shows that discovery goes both up and down.
         let through = self.topology.servers[self.rng.random_range(0..self.topology.servers.len())].address();
         self.group.discover(&self.topology, &through).await.context("the topology was not adopted")?;
         if self.semi_sync {
-            // Before it is known a recovery would follow the asynchronous rules, and be another story.
+            // Until the group knows about semi-sync, a recovery would follow the rules for asynchronous
+            // replication.
             self.group.wait_durability("semi_sync").await?;
             self.group.wait_ackers_known(&self.primary().address()).await?;
         }
@@ -169,34 +171,34 @@ impl<'a> Stage<'a> {
             (self.client().count() >= 100).then_some(())
         })
         .await?;
-        // The fault falls anywhere in the nodes' rhythm.
+        // Let the fault fall at a random point of the nodes' probe cycle.
         tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..1000))).await;
         Ok(())
     }
 
-    /// Figures are those of a cluster that has been in a group's care for a while, not of the seconds after its adoption: it bears
-    /// the group's mark by then. An earlier release sets none, and is given as long.
+    /// Waits until the primary has the group's ownership marker, so that timings are not measured right after
+    /// adoption. An earlier release creates no marker, and the wait then times out harmlessly.
     async fn wait_at_rest(&self) {
         const MARKS: &str = "SELECT COUNT(*)>0 FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
             AND TABLE_NAME LIKE 'in_care_of_%'";
         let mut primary = self.primary().root(Duration::from_secs(5));
-        let marked = wait::every(AT_REST, "the group's mark", AT_REST * 5, async || {
+        let marked = wait::every(AT_REST, "the ownership marker", AT_REST * 5, async || {
             (primary.value(MARKS).await.ok()?.as_deref() == Some("1")).then_some(())
         });
         let _ = marked.await;
     }
 
-    /// The running client.
+    /// Returns the running clients.
     pub fn client(&self) -> &Client {
-        self.client.as_ref().expect("the client runs from `set` to `judge`")
+        self.client.as_ref().expect("the clients run from setup until the run is judged")
     }
 
-    /// The running watch.
+    /// Returns the poller of the servers.
     pub fn watch(&self) -> &Watch {
-        self.watch.as_ref().expect("the watch runs from `set` on")
+        self.watch.as_ref().expect("the poller is started during setup")
     }
 
-    /// The server clients should be on now.
+    /// Returns the server that clients should be writing to now.
     pub fn primary(&self) -> Arc<Server> {
         self.topology.server(self.primary)
     }
@@ -206,8 +208,8 @@ impl<'a> Stage<'a> {
         self.fault_was(Instant::now())
     }
 
-    /// A fault whose installation takes time, begun at `begun`: it is dated by the last write that the server
-    /// acknowledged, which is before it and, with a write every 5 ms, close to it.
+    /// Dates a fault that takes time to inject and was begun at `begun`. Its time is that of the server's
+    /// last acknowledged write, which precedes it by about 5 ms at most.
     pub fn date_fault(&mut self, server: usize, begun: Instant) -> Instant {
         let acks = self.client().acks();
         let last = acks.into_iter().filter(|ack| ack.server == server).map(|ack| ack.at).max();
@@ -220,23 +222,24 @@ impl<'a> Stage<'a> {
         at
     }
 
-    /// Notes what the rig does, for the reader of the run.
+    /// Records an action of the harness for the report.
     pub fn say(&mut self, what: impl Into<String>) {
         self.told.push((wall::now(), what.into()));
     }
 
-    /// The fault was seen to be in place.
+    /// Records that the fault was confirmed to be in effect.
     pub fn fault_is_in_place(&mut self) {
         self.record.fault_installed = true;
     }
 
-    /// Milliseconds from the fault.
+    /// Returns the milliseconds since the fault.
     fn since_fault(&self, at: Instant) -> Option<f64> {
         Some(millis(at.saturating_duration_since(self.fault?)))
     }
 
-    /// Waits for the recovery of a primary that failed at `since`: the client writes elsewhere, the survivors follow,
-    /// and the group says it is over. Fills the record's times at the first call.
+    /// Waits for the recovery of a primary that failed at `since`: the client writes to another server, the
+    /// surviving replicas replicate from it, and the group reports success. The first call fills in the
+    /// record's times.
     pub async fn await_recovery(&mut self, gone: &[usize], since: Instant) -> Result<()> {
         let before = self.primary;
         let recovered = self.see_recovery(gone, since).await;
@@ -251,11 +254,11 @@ impl<'a> Stage<'a> {
                 // A recovery that failed or was cancelled was not merely slow. One that never ends is a violation later.
                 self.record.deadline_missed = error.is::<wait::DeadlineMissed>()
                     && newest.as_ref().is_none_or(|r| r.state == "succeeded" || r.state == "running");
-                let told = newest.map_or_else(
+                let status = newest.map_or_else(
                     || "no recovery is recorded".to_string(),
                     |r| format!("{}: {}", r.state, r.reason),
                 );
-                self.record.reason = format!("{error:#}; {told}");
+                self.record.reason = format!("{error:#}; {status}");
                 self.primary = before;
             }
         }
@@ -278,7 +281,7 @@ impl<'a> Stage<'a> {
         let write = write?;
         if is_first {
             self.record.first_write_ms = self.since_fault(write.at);
-            // The watch looks every 5 ms: an acknowledged write may come before its look.
+            // The poller runs every 5 ms, so a write may be acknowledged before it notices.
             self.record.writable_ms = self.since_fault(seen_writable.map_or(write.at, |at| at.min(write.at)));
         }
         self.primary = write.server;
@@ -287,7 +290,7 @@ impl<'a> Stage<'a> {
         for replica in
             self.topology.servers.iter().filter(|s| s.number != new.number && !gone.contains(&s.number))
         {
-            // Who stands below another replica stays there, unless that one is gone.
+            // A second-tier replica may stay under its source, unless that source is gone.
             let own = self.topology.first_source(replica.number);
             let stays = ![1, old].contains(&own.number) && !gone.contains(&own.number);
             let sources: Vec<String> =
@@ -306,7 +309,8 @@ impl<'a> Stage<'a> {
         .await
     }
 
-    /// For scenarios in which nothing may happen: watches for a while; a recovery or another writable server fails it.
+    /// Watches for `during` in a scenario in which nothing may happen, and fails the run if another server
+    /// becomes writable. Recoveries are checked when the run is judged.
     pub async fn await_nothing(&mut self, during: Duration) -> Result<()> {
         let since = self.fault.unwrap_or_else(Instant::now);
         let end = Instant::now() + during;
@@ -322,8 +326,9 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// The old primary comes back by `action`: it must be fenced, and follow the new one or be quarantined. The action
-    /// returns since when it can be reached, where that is not the moment it began.
+    /// Brings the old primary back with `action`, and checks that it is fenced and then rejoined or
+    /// quarantined. `action` returns when the server became reachable, if that differs from when the action
+    /// began.
     pub async fn old_primary_returns(
         &mut self,
         old: usize,
@@ -357,7 +362,7 @@ impl<'a> Stage<'a> {
         if self.semi_sync && last_ack.is_some() {
             self.record
                 .violations
-                .push("the returned old primary acknowledged writes in semi-sync mode".into());
+                .push("the old primary acknowledged writes in semi-sync mode after it came back".into());
         }
         if let Err(error) = settled {
             self.record.violations.push(format!("{error:#}; {last}"));
@@ -371,7 +376,8 @@ impl<'a> Stage<'a> {
         events.iter().any(|e| e["kind"] == "quarantined" && e["server"] == address.as_str())
     }
 
-    /// Times the group itself recorded: the first verdict and the first start of a recovery after the fault.
+    /// Records the times of the first verdict and of the first recovery start after the fault, from the
+    /// group's events.
     pub fn read_event_times(&mut self, events: &[Event]) {
         let Some(fault) = self.fault else { return };
         // The nodes' times are whole milliseconds.
@@ -384,13 +390,13 @@ impl<'a> Stage<'a> {
         self.record.started_ms = first("recovery_started");
     }
 
-    /// Hands the client out, to be stopped.
+    /// Takes the clients, so that the caller can stop them.
     pub fn take_client(&mut self) -> Result<Client> {
-        self.client.take().ok_or_else(|| anyhow!("the client was stopped before"))
+        self.client.take().ok_or_else(|| anyhow!("the clients were already stopped"))
     }
 }
 
-/// Milliseconds with a fraction.
+/// Converts a duration to fractional milliseconds.
 pub fn millis(d: Duration) -> f64 {
     (d.as_secs_f64() * 1_000_000.0).round() / 1000.0
 }

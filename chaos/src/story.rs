@@ -1,4 +1,5 @@
-//! A run as one file that tells it: what `report` draws. Times are milliseconds from the fault.
+//! The trace of a run: one JSON file from which `report` draws its timeline. Times are milliseconds since the
+//! fault.
 
 use crate::{
     check::evidence::{Evidence, Statement, Write},
@@ -13,22 +14,22 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The name under which a run's story is kept.
+/// File name of a run's trace.
 pub const FILE: &str = "story.json";
 
-/// Acknowledgements are told by how many there were in each span of this length.
+/// Acknowledgements are counted in intervals of this length.
 const SPAN_MS: f64 = 50.0;
-/// The statements told, at most.
+/// Maximum number of statements in a trace.
 const STATEMENTS_MAX: usize = 2_000;
 
-/// Where the artefacts of the records in `file` are.
+/// Returns the directory for the artefacts of the records in `file`.
 pub fn beside(file: &Path) -> PathBuf {
     let mut name = file.file_name().unwrap_or_default().to_os_string();
     name.push(".d");
     file.with_file_name(name)
 }
 
-/// Writes what happened. The record follows when it is complete (`seal`).
+/// Writes the trace. `seal` adds the record once that is complete.
 pub fn write(file: &Path, stage: &Stage<'_>, judgement: &Judgement) -> Result<()> {
     let Judgement { evidence, findings } = judgement;
     let origin = stage.fault.map_or_else(wall::now, wall::of);
@@ -56,7 +57,7 @@ pub fn write(file: &Path, stage: &Stage<'_>, judgement: &Judgement) -> Result<()
     std::fs::write(file, serde_json::to_string(&story)?).with_context(|| file.display().to_string())
 }
 
-/// Copies a story and puts its record, now complete, into it.
+/// Copies a trace and inserts the completed record.
 pub fn seal(from: &Path, to: &Path, record: &Record) -> Result<()> {
     let mut story: Value = serde_json::from_str(&std::fs::read_to_string(from)?)?;
     story["record"] = serde_json::to_value(record)?;
@@ -75,19 +76,19 @@ fn seen(seen: Seen) -> &'static str {
     }
 }
 
-/// By server and span: when it began, how many acknowledgements, the first and the last.
+/// Summarizes acknowledgements per server and interval: first time, last time and count.
 fn thinned(acks: &[Write], origin: f64) -> Vec<Value> {
     let mut spans: BTreeMap<(usize, i64), Vec<f64>> = BTreeMap::new();
     for ack in acks {
         let at = ack.at_ms - origin;
         spans.entry((ack.server, (at / SPAN_MS).floor() as i64)).or_default().push(at);
     }
-    let tell = |((server, _), mut times): ((usize, i64), Vec<f64>)| {
+    let to_json = |((server, _), mut times): ((usize, i64), Vec<f64>)| {
         times.sort_by(f64::total_cmp);
         let (first, last) = (times[0], times[times.len() - 1]);
         json!({"server": server, "from": rounded(first), "to": rounded(last), "count": times.len()})
     };
-    spans.into_iter().map(tell).collect()
+    spans.into_iter().map(to_json).collect()
 }
 
 fn told(recovery: &Value, origin: f64) -> Value {
@@ -101,15 +102,15 @@ fn told(recovery: &Value, origin: f64) -> Value {
 }
 
 fn statements(evidence: &Evidence, origin: f64) -> Vec<Value> {
-    let tell = |statement: &Statement| {
-        // What no later look bounded has no end.
+    let to_json = |statement: &Statement| {
+        // A statement that no later poll bounds has no end time.
         let to = statement.to_ms.is_finite().then(|| rounded(statement.to_ms - origin));
         json!({
             "from": rounded(statement.from_ms - origin), "to": to, "server": statement.server,
             "node": statement.node, "sql": statement.sql,
         })
     };
-    evidence.statements.iter().flatten().take(STATEMENTS_MAX).map(tell).collect()
+    evidence.statements.iter().flatten().take(STATEMENTS_MAX).map(to_json).collect()
 }
 
 #[cfg(test)]
@@ -120,14 +121,14 @@ mod tests {
     #[test]
     fn acknowledgements_are_counted_by_span_and_server() {
         let acks = [write(1, 1, 1000.0), write(2, 1, 1010.0), write(3, 2, 1011.0), write(4, 1, 1060.0)];
-        let told = thinned(&acks, 1000.0);
-        assert_eq!(told[0], json!({"server": 1, "from": 2.0, "to": 12.0, "count": 2}));
-        assert_eq!(told[1]["from"], json!(62.0));
-        assert_eq!(told[2], json!({"server": 2, "from": 13.0, "to": 13.0, "count": 1}));
+        let summary = thinned(&acks, 1000.0);
+        assert_eq!(summary[0], json!({"server": 1, "from": 2.0, "to": 12.0, "count": 2}));
+        assert_eq!(summary[1]["from"], json!(62.0));
+        assert_eq!(summary[2], json!({"server": 2, "from": 13.0, "to": 13.0, "count": 1}));
     }
 
     #[test]
-    fn artefacts_lie_beside_their_record() {
+    fn artefacts_are_stored_next_to_the_records() {
         assert_eq!(beside(Path::new("a/runs.json")), Path::new("a/runs.json.d"));
     }
 }

@@ -1,7 +1,8 @@
-//! `cargo chaos suite`: scenarios strung together at random for some time, and a table of what came of them.
+//! `cargo chaos suite`: runs randomly chosen scenarios for a given time and prints a table of the results.
 //!
-//! The seed chooses scenarios, flavours and numbers of nodes; how many runs fit into the time is the machine's. No run
-//! begins that is not expected to end in time; one that is under way at the end is cut short and counts for nothing.
+//! The seed chooses scenarios, flavors and numbers of nodes; how many runs fit depends on the machine. A run
+//! starts only if it is expected to finish in time. One that is still running at the end is cancelled and not
+//! counted.
 
 use crate::{
     act::Act,
@@ -20,15 +21,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// What a run is expected to take before one of its kind was played.
+/// Expected duration of a scenario that has not run yet.
 const EXPECTED: Duration = Duration::from_secs(40);
-/// One run in so many has five nodes instead of those asked for.
+/// One in this many runs uses five nodes instead of the requested number.
 const FIVE_NODES: u32 = 4;
 
-/// `cargo chaos suite`.
+/// Arguments of `cargo chaos suite`.
 #[derive(Args)]
 pub struct SuiteArgs {
-    /// For how long
+    /// How long to run
     #[arg(long)]
     minutes: f64,
     #[command(flatten)]
@@ -41,15 +42,15 @@ pub struct Line {
     scenario: String,
     flavor: String,
     runs: usize,
-    /// How many ended in which outcome.
+    /// Number of runs per outcome.
     outcomes: BTreeMap<String, usize>,
-    /// Runs that ended as they must.
+    /// Number of runs that passed.
     passed: usize,
-    /// Of all its runs.
+    /// Total violations of all runs.
     violations: usize,
 }
 
-/// Plays until the time is over.
+/// Runs scenarios until the time is up.
 pub fn command(args: &SuiteArgs) -> Result<u8> {
     let ask = args.play.ask();
     let end = Instant::now() + Duration::from_secs_f64(args.minutes.max(0.0) * 60.0);
@@ -68,7 +69,7 @@ pub fn command(args: &SuiteArgs) -> Result<u8> {
             let began = Instant::now();
             let played = suite.play(&run_dir, act, flavor, skip.as_deref());
             let Ok(record) = tokio::time::timeout_at(end.into(), played).await else {
-                println!("suite: {} {flavor} was cut short by the end of the time", act.name());
+                println!("suite: {} on {flavor} was cancelled because the time is up", act.name());
                 break;
             };
             let record = record?;
@@ -90,13 +91,13 @@ pub fn command(args: &SuiteArgs) -> Result<u8> {
 struct Suite<'a> {
     ask: &'a Ask,
     rng: StdRng,
-    /// By scenario: what its last run took.
+    /// Duration of each scenario's last run.
     took: BTreeMap<String, Duration>,
     played: Vec<(Act, Record)>,
 }
 
 impl Suite<'_> {
-    /// What is played next; `None` when it would not fit any more.
+    /// Chooses the next scenario and flavor; `None` if it would not finish in time.
     fn next(&mut self, end: Instant) -> Option<(Act, Flavor)> {
         let scenario = Scenario::all().choose(&mut self.rng)?;
         let act = Act::Scenario(scenario);
@@ -124,7 +125,7 @@ impl Suite<'_> {
         if self.rng.random_ratio(1, FIVE_NODES) {
             ask.nodes = 5;
         }
-        // Counted by scenario: it says which variant is played.
+        // Runs are numbered per scenario, because the number selects the variant.
         let number = 1 + self.played.iter().filter(|(played, _)| *played == act).count() as u64;
         let plan = Plan { ask: &ask, act, flavor, number };
         match skip.filter(|_| act.needs_namespaces()) {
@@ -133,7 +134,7 @@ impl Suite<'_> {
         }
     }
 
-    /// The records so far, and the summary beside them.
+    /// Writes the records so far and their summary.
     fn write(&self) -> Result<()> {
         let records: Vec<Record> = self.played.iter().map(|(_, record)| record.clone()).collect();
         runner::write(self.ask.json.as_deref(), &records)?;
@@ -146,7 +147,7 @@ impl Suite<'_> {
     }
 }
 
-/// By scenario and flavour.
+/// Summarizes the runs by scenario and flavor.
 fn summary(played: &[(Act, Record)]) -> Vec<Line> {
     let mut lines: BTreeMap<(String, String), Line> = BTreeMap::new();
     for (act, record) in played {
@@ -163,7 +164,7 @@ fn summary(played: &[(Act, Record)]) -> Vec<Line> {
 
 fn table(lines: &[Line]) -> String {
     let mut text =
-        "| scenario | flavour | runs | outcomes | as demanded | violations |\n|---|---|---|---|---|---|\n"
+        "| scenario | flavor | runs | outcomes | passed | violations |\n|---|---|---|---|---|---|\n"
             .to_owned();
     for Line { scenario, flavor, runs, outcomes, passed, violations } in lines {
         let outcomes: Vec<String> = outcomes.iter().map(|(name, count)| format!("{name} {count}")).collect();

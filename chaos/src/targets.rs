@@ -1,4 +1,4 @@
-//! Test targets of the product, built by cargo; the rig knows them as programs.
+//! Builds Quorate's test targets with cargo, so that the harness can run them as programs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,10 +11,10 @@ use anyhow::Result;
 
 use crate::{paths, rig_error::rig_failure};
 
-/// The library's own tests, among names of targets under `tests/`.
+/// The target name that stands for the library's unit tests.
 pub const LIB: &str = "lib";
 
-/// Builds these targets with that profile; returns each with the program that cargo names.
+/// Builds the targets with `profile` and returns the executable of each.
 pub fn build(
     profile: &str,
     features: Option<&str>,
@@ -23,7 +23,7 @@ pub fn build(
     build_with(profile, features, targets, &[])
 }
 
-/// The same with these variables set for cargo.
+/// Like `build`, with extra environment variables for cargo.
 pub fn build_with(
     profile: &str,
     features: Option<&str>,
@@ -60,6 +60,6 @@ pub fn build_with(
     }
     match targets.iter().find(|target| !programs.contains_key(**target)) {
         None => Ok(programs),
-        Some(missing) => Err(rig_failure(format!("cargo names no program for {missing}"))),
+        Some(missing) => Err(rig_failure(format!("cargo reported no executable for {missing}"))),
     }
 }

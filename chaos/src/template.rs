@@ -1,4 +1,5 @@
-//! An initialised data directory with the rig's accounts, made once per flavour and copied for every server.
+//! An initialized data directory with the harness's accounts. It is created once per server version and
+//! copied for every server.
 
 use crate::{
     flavor::Flavor,
@@ -20,10 +21,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Raise it when what a template holds changes.
+/// Version of the template's contents. Increase it when they change.
 const RECIPE: u32 = 1;
 
-/// The template of this server version, made when it is not there.
+/// Returns the template for this server version, and creates it if necessary.
 pub async fn ensure(run: &RunDir, install: &Install) -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     (RECIPE, install.flavor.grants(), &install.program).hash(&mut hasher);
@@ -85,13 +86,13 @@ async fn make(run: &RunDir, install: &Install, dir: &Path) -> Result<()> {
     })
     .await?
     .then_some(())
-    .with_context(|| format!("the server ended; see its log:\n{}", tail(&log)))?;
+    .with_context(|| format!("the server exited; its log ends with:\n{}", tail(&log)))?;
 
     for statement in statements(install.flavor) {
         db.exec(&statement).await.with_context(|| redact(&statement))?;
     }
     db.exec(install.flavor.reset_binary_logs()).await?;
-    // MySQL answers; MariaDB may close first.
+    // MariaDB may close the connection before it responds.
     let _ = db.exec("SHUTDOWN").await;
     server.wait_end(Duration::from_secs(30)).await?;
     for entry in std::fs::read_dir(dir)?.flatten() {
@@ -131,7 +132,7 @@ fn initialise(install: &Install, dir: &Path, log: &Path) -> Result<()> {
     Ok(())
 }
 
-/// What `mariadb-install-db` feeds to a bootstrapping server, without its help tables.
+/// Returns the SQL that `mariadb-install-db` feeds to a bootstrapping server, without the help tables.
 fn mariadb_system_tables(install: &Install) -> Result<Vec<Vec<u8>>> {
     let mut parts = vec![b"create database mysql;\nuse mysql;\nSET @auth_root_socket=NULL;\n".to_vec()];
     // `mysql_...` up to MariaDB 10, `mariadb_...` from 11 on.
@@ -171,7 +172,7 @@ fn statements(flavor: Flavor) -> Vec<String> {
     all
 }
 
-/// The statements of the grants file.
+/// Returns the statements of the grants file.
 pub fn grants(flavor: Flavor) -> Vec<String> {
     let text: String =
         flavor.grants().lines().filter(|l| !l.starts_with("--")).collect::<Vec<_>>().join("\n");
@@ -182,7 +183,7 @@ fn redact(statement: &str) -> String {
     statement.split(" IDENTIFIED").next().unwrap_or_default().to_string()
 }
 
-/// The last lines of a log.
+/// Returns the last lines of a log.
 pub fn tail(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
@@ -193,9 +194,9 @@ pub fn tail(log: &Path) -> String {
 mod tests {
     use super::*;
 
-    /// The README tells people which grants to give; the rig gives exactly those.
+    /// The grants that the README tells users to give must be the ones that are tested.
     #[test]
-    fn the_readme_names_every_grant_the_rig_gives() {
+    fn the_readme_lists_every_tested_grant() {
         let Ok(readme) = std::fs::read_to_string(paths::root().join("README.md")) else { return };
         for grant in Flavor::ALL.into_iter().flat_map(grants) {
             assert!(readme.contains(&grant), "README.md lacks: {grant}");

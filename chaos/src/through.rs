@@ -1,4 +1,4 @@
-//! `quorate proxy` beside an application, and that application: it knows one address and nothing of who is behind it.
+//! `quorate proxy`, and a test application that knows only the proxy's address.
 
 use crate::{
     net::Net,
@@ -13,26 +13,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// Between two writes of one session.
+/// Interval between two writes of one session.
 const EVERY: Duration = Duration::from_millis(5);
 /// Sessions of the application.
 const SESSIONS: usize = 4;
-/// Longer than the proxy holds a connection.
+/// Query timeout through the proxy. It is longer than the proxy holds a connection while there is no primary.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// How long an application without a proxy waits for one server.
 const TRY_FOR: Duration = Duration::from_secs(1);
 
-/// A proxy that leads to the primary of the stage's cluster.
+/// A proxy that routes to the primary of the test cluster.
 pub struct Proxy {
     process: Proc,
-    /// Where it listens.
+    /// The port on which it listens.
     pub port: u16,
 }
 
 impl Proxy {
-    /// Started as an operator would; it may not listen yet.
+    /// Starts the proxy as an operator would, without waiting for it to listen.
     pub fn start(stage: &Stage<'_>) -> Result<Proxy> {
-        // In this process's own network, whatever the servers live in.
+        // The proxy runs in the harness's own network namespace, wherever the servers run.
         let port = Net::loopback().port(0)?;
         let (program, mut args) = stage.group.client();
         let listen = format!("127.0.0.1:{port}={}", stage.topology.server(1).address());
@@ -47,12 +47,12 @@ impl Proxy {
         self.process.signal(signal)
     }
 
-    /// Whether it has ended.
+    /// Returns whether the proxy has exited.
     pub fn ended(&self) -> bool {
         self.process.ended()
     }
 
-    /// The application's connection through it.
+    /// Returns an application connection through the proxy.
     pub fn app(&self, stage: &Stage<'_>) -> Db {
         stage.topology.server(1).app_by_way_of(self.port, PATIENCE)
     }
@@ -61,13 +61,13 @@ impl Proxy {
 /// One write that was acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub struct Led {
-    /// `server_id` of who took it.
+    /// `server_id` of the server that accepted the write.
     pub server: u32,
     /// When the acknowledgement came.
     pub at: Instant,
 }
 
-/// An application that writes, and connects again whenever a write fails.
+/// An application that writes continuously and reconnects whenever a write fails.
 pub struct App {
     shared: Arc<Shared>,
     _tasks: JoinSet<()>,
@@ -91,18 +91,18 @@ impl App {
         Self::over(stage, || vec![proxy.app(stage)]).await
     }
 
-    /// Begins to write without a proxy: behind each error a session tries the next server.
+    /// Begins to write without a proxy. After each error a session tries the next server.
     pub async fn trying_each(stage: &Stage<'_>) -> Result<App> {
         Self::over(stage, || stage.topology.servers.iter().map(|server| server.app(TRY_FOR)).collect()).await
     }
 
-    async fn over(stage: &Stage<'_>, ways: impl Fn() -> Vec<Db>) -> Result<App> {
+    async fn over(stage: &Stage<'_>, connections: impl Fn() -> Vec<Db>) -> Result<App> {
         let mut root = stage.primary().root(Duration::from_secs(5));
         root.exec("CREATE TABLE app.led (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)").await?;
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
         for _ in 0..SESSIONS {
-            tasks.spawn(write(shared.clone(), ways()));
+            tasks.spawn(write(shared.clone(), connections()));
         }
         let app = App { shared, _tasks: tasks };
         app.wait_writes(stage.primary().server_id(), Instant::now())
@@ -111,7 +111,7 @@ impl App {
         Ok(app)
     }
 
-    /// Waits for some writes on that server, later than `since`.
+    /// Waits for more than 100 writes on `server` after `since`.
     pub async fn wait_writes(&self, server: u32, since: Instant) -> Result<()> {
         let what = format!("writes of the application on the server with id {server}");
         wait::until(&what, Duration::from_secs(60), async || {
@@ -123,17 +123,17 @@ impl App {
         .await
     }
 
-    /// Every acknowledgement so far, in order.
+    /// Returns all acknowledgements so far, in order.
     pub fn acks(&self) -> Vec<Led> {
         lock(&self.shared.acks).clone()
     }
 
-    /// What it was told instead of an acknowledgement, and when.
+    /// Returns the errors of failed writes, with their times.
     pub fn errors(&self) -> Vec<(Instant, String)> {
         lock(&self.shared.errors).clone()
     }
 
-    /// What it saw since then, in words.
+    /// Describes the errors and the longest write outage after `since`.
     pub fn story(&self, since: Instant) -> String {
         let errors = self.errors().into_iter().filter(|(at, _)| *at >= since).count();
         let times: Vec<Instant> = self.acks().iter().map(|ack| ack.at).collect();
@@ -149,27 +149,28 @@ impl Drop for App {
     }
 }
 
-async fn write(shared: Arc<Shared>, mut ways: Vec<Db>) {
+async fn write(shared: Arc<Shared>, mut connections: Vec<Db>) {
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut server = None;
     while !shared.stop.load(Ordering::Relaxed) {
         ticks.tick().await;
-        match one(&shared, &mut ways[0], server).await {
+        match one(&shared, &mut connections[0], server).await {
             Ok(by) => {
                 server = Some(by);
                 lock(&shared.acks).push(Led { server: by, at: Instant::now() });
             }
             Err(error) => {
                 server = None;
-                ways.rotate_left(1);
+                connections.rotate_left(1);
                 lock(&shared.errors).push((Instant::now(), format!("{error:#}")));
             }
         }
     }
 }
 
-/// One write; who took it. A session is asked once who is behind it.
+/// Inserts one row and returns the `server_id` of the server that accepted it. The id is queried once per
+/// connection.
 async fn one(shared: &Shared, db: &mut Db, server: Option<u32>) -> Result<u32> {
     let server = match server {
         Some(server) => server,

@@ -1,4 +1,4 @@
-//! A replication topology: one primary, replicas, perhaps some below another replica.
+//! A replication topology: one primary, its replicas, and optionally second-tier replicas.
 
 use crate::{
     flavor::Flavor,
@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What to start.
+/// The description of a topology to start.
 #[derive(Clone, Debug)]
 pub struct Shape {
     /// Replicas of the primary.
@@ -21,7 +21,7 @@ pub struct Shape {
     pub below_first: usize,
     /// Heartbeat period of the replicas' channels.
     pub heartbeat: Duration,
-    /// Their name; the default one is empty.
+    /// Name of the replicas' channel; empty for the default channel.
     pub channel: &'static str,
     /// Options of every server.
     pub settings: Settings,
@@ -40,7 +40,7 @@ impl Default for Shape {
 }
 
 impl Shape {
-    /// Semi-sync, waiting for one acknowledgement where nothing else was asked for.
+    /// Enables semi-sync with one acknowledgement, unless a count was already set.
     pub fn wait_for_acks(&mut self) {
         self.settings.semi_sync.get_or_insert(1);
     }
@@ -59,19 +59,19 @@ impl Shape {
 pub struct Topology {
     /// All servers, in order of their numbers.
     pub servers: Vec<Arc<Server>>,
-    /// The family.
     pub flavor: Flavor,
     shape: Shape,
 }
 
-/// Replication must run within this.
+/// Timeout for replication to start.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 impl Topology {
-    /// A pause that is made for four servers, for these: each write is applied by all, on the same cores, and each server costs
-    /// something when it is idle. Twenty that have only four's load to share still leave the nodes of a slow machine no time to lead.
-    pub fn paced(&self, pause: Duration) -> Duration {
-        pause * (self.servers.len().saturating_sub(1) / 2).max(1) as u32
+    /// Scales an interval chosen for four servers to this topology. All servers apply every write on the same
+    /// cores, and even idle servers cost CPU, so twenty servers at the rate meant for four would starve the
+    /// nodes on a slow machine.
+    pub fn paced(&self, interval: Duration) -> Duration {
+        interval * (self.servers.len().saturating_sub(1) / 2).max(1) as u32
     }
 
     /// Starts servers and replication; returns when every replica's threads run and the roles are set.
@@ -132,17 +132,17 @@ impl Topology {
         Ok(topology)
     }
 
-    /// The server of that number, from 1.
+    /// Returns the server with this number, from 1.
     pub fn server(&self, number: usize) -> Arc<Server> {
         self.servers[number - 1].clone()
     }
 
-    /// All but one.
+    /// Returns all servers except this one.
     pub fn others(&self, number: usize) -> Vec<Arc<Server>> {
         self.servers.iter().filter(|s| s.number != number).cloned().collect()
     }
 
-    /// Whom a server replicates from at the start.
+    /// Returns the source from which a server replicates at the start.
     pub fn first_source(&self, number: usize) -> Arc<Server> {
         if number <= 1 + self.shape.replicas { self.server(1) } else { self.server(2) }
     }
@@ -152,7 +152,7 @@ impl Topology {
         self.wait_follows_one_of(replica, &[source.address()], within).await
     }
 
-    /// The same, of the sources at these addresses.
+    /// Waits until a replica replicates from one of the `wanted` addresses, with both threads running.
     pub async fn wait_follows_one_of(
         &self,
         replica: &Server,
@@ -166,7 +166,7 @@ impl Topology {
             last.iter().any(|channel| wanted.contains(&channel.source) && channel.is_running()).then_some(())
         })
         .await;
-        outcome.with_context(|| format!("its last report: {last:?}"))
+        outcome.with_context(|| format!("last replica status: {last:?}"))
     }
 
     /// Waits until every given server has executed what the source has.

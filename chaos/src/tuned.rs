@@ -1,5 +1,5 @@
-//! The simulation built with a profile of itself: an instrumented build plays some seeds, and what it counted tells the
-//! compiler which code is hot. A fifth faster; it costs two more builds, the first of them once.
+//! Builds the simulation with profile-guided optimization. An instrumented build runs some seeds to produce
+//! the profile. The result is 20% faster and costs two more builds, the first of which is needed only once.
 
 use std::{
     path::{Path, PathBuf},
@@ -10,16 +10,16 @@ use anyhow::{Context, Result};
 
 use crate::{paths, rig_error::rig_failure, targets};
 
-/// Seeds that an instrumented build plays, by tier.
+/// Seeds that the instrumented build runs, by tier.
 const MEASURED: [(&str, &str); 2] = [("a", "1..251"), ("b", "1..6")];
 
-/// Where all of it lies.
+/// Returns the directory for the builds and the profile.
 fn folder() -> PathBuf {
     paths::target().join("tuned")
 }
 
-/// Builds the simulation with its profile; measures first where that was never done here. A profile of older sources
-/// still serves: what changed since is compiled without.
+/// Builds the optimized simulation, after creating the profile if there is none. A profile of older sources
+/// still works; code that changed since is compiled without it.
 pub fn build() -> Result<PathBuf> {
     let profile = folder().join("sim.profdata");
     if !profile.exists() {
@@ -35,20 +35,20 @@ fn measure(profile: &Path) -> Result<()> {
         std::fs::remove_dir_all(&raw)?;
     }
     let program = with_flags("measured", &format!("-Cprofile-generate={}", raw.display()))?;
-    // What build scripts and macros counted of themselves.
+    // Discard the profiles of build scripts and macros.
     std::fs::remove_dir_all(&raw).with_context(|| format!("{} holds no profile", raw.display()))?;
     for (tier, seeds) in MEASURED {
         let played = Command::new(&program).args(["--tier", tier, "--seeds", seeds]).status()?;
         if !played.success() {
             return Err(rig_failure(format!(
-                "tier {tier}, seeds {seeds}: {played}; nothing is measured on that"
+                "tier {tier}, seeds {seeds}: {played}; a profile needs passing seeds"
             )));
         }
     }
     let part = profile.with_extension("part");
     let merged = Command::new(&merger).arg("merge").arg("-o").arg(&part).arg(&raw).status()?;
     if !merged.success() {
-        return Err(rig_failure(format!("{} merges no profile: {merged}", merger.display())));
+        return Err(rig_failure(format!("{} could not merge the profile: {merged}", merger.display())));
     }
     std::fs::rename(&part, profile)?;
     Ok(std::fs::remove_dir_all(folder().join("measured"))?)
@@ -60,24 +60,25 @@ fn with_flags(name: &str, flags: &str) -> Result<PathBuf> {
     Ok(programs["sim"].clone())
 }
 
-/// An `llvm-profdata` of rustc's own LLVM: profiles of another one cannot be read.
+/// Finds an `llvm-profdata` that matches rustc's LLVM version, because other versions cannot read the
+/// profiles.
 fn merger() -> Result<PathBuf> {
-    let said = |program: &str, args: &[&str]| -> Option<String> {
+    let stdout_of = |program: &str, args: &[&str]| -> Option<String> {
         let output =
             Command::new(program).args(args).output().ok().filter(|output| output.status.success())?;
         Some(String::from_utf8_lossy(&output.stdout).into_owned())
     };
-    let of_rustc = said("rustc", &["-vV"]).unwrap_or_default();
+    let of_rustc = stdout_of("rustc", &["-vV"]).unwrap_or_default();
     let field =
         |name: &str| of_rustc.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
     let (host, version) = (field("host:"), field("LLVM version:"));
     let major = version.split('.').next().unwrap_or_default();
-    let sysroot = said("rustc", &["--print", "sysroot"]).unwrap_or_default();
+    let sysroot = stdout_of("rustc", &["--print", "sysroot"]).unwrap_or_default();
     let component = Path::new(sysroot.trim()).join("lib/rustlib").join(host).join("bin/llvm-profdata");
     let candidates = [component, format!("llvm-profdata-{major}").into(), "llvm-profdata".into()];
     let fits = |program: &PathBuf| {
-        let told = program.to_str().and_then(|program| said(program, &["--version"]));
-        told.is_some_and(|told| told.contains(&format!("version {major}.")))
+        let reported = program.to_str().and_then(|program| stdout_of(program, &["--version"]));
+        reported.is_some_and(|reported| reported.contains(&format!("version {major}.")))
     };
     candidates.into_iter().find(fits).ok_or_else(|| {
         rig_failure(format!(

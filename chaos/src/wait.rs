@@ -1,10 +1,9 @@
-//! Waiting for a fact, with a deadline. The rig never sleeps for luck.
+//! Polling for a condition with a deadline, which the harness uses instead of fixed sleeps.
 
 use anyhow::Result;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// How often a fact is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// The error for something that did not happen in time. It is the only failure that `scripts/test` may retry.
@@ -24,12 +23,12 @@ pub fn ensure_in_time(in_time: bool, otherwise: impl Into<String>) -> Result<()>
     if in_time { Ok(()) } else { Err(DeadlineMissed(otherwise.into()).into()) }
 }
 
-/// Looks until `fact` is there, or fails naming what was waited for.
+/// Polls until `fact` returns a value. On timeout, the error names `what` was awaited.
 pub async fn until<T>(what: &str, within: Duration, fact: impl AsyncFnMut() -> Option<T>) -> Result<T> {
     every(LOOK_EVERY, what, within, fact).await
 }
 
-/// The same, for facts that cost something to look at.
+/// Like `until`, with a custom interval for conditions that are expensive to poll.
 pub async fn every<T>(
     step: Duration,
     what: &str,
@@ -41,7 +40,7 @@ pub async fn every<T>(
         if let Some(found) = fact().await {
             return Ok(found);
         }
-        ensure_in_time(Instant::now() < deadline, format!("waited {within:?} in vain for {what}"))?;
+        ensure_in_time(Instant::now() < deadline, format!("timed out after {within:?} waiting for {what}"))?;
         tokio::time::sleep(step).await;
     }
 }

@@ -1,15 +1,16 @@
-//! Wall time, in which what servers, nodes and clients say is compared: all of them run on this machine.
+//! Wall-clock time, on which events of servers, nodes and clients are compared. All of them run on this
+//! machine.
 
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// One moment on both clocks.
+/// One moment on both the monotonic and the wall clock.
 static ORIGIN: LazyLock<(Instant, f64)> = LazyLock::new(|| {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     (Instant::now(), wall.as_secs_f64() * 1000.0)
 });
 
-/// Unix milliseconds of a moment. A wall clock that is stepped while the rig runs is not followed.
+/// Converts an instant to Unix milliseconds. Steps of the wall clock while the harness runs are ignored.
 pub fn of(at: Instant) -> f64 {
     let (origin, wall_ms) = *ORIGIN;
     match at.checked_duration_since(origin) {
@@ -18,7 +19,7 @@ pub fn of(at: Instant) -> f64 {
     }
 }
 
-/// Unix milliseconds now.
+/// Returns the current time in Unix milliseconds.
 pub fn now() -> f64 {
     of(Instant::now())
 }
@@ -29,7 +30,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn both_directions_from_the_origin() {
+    fn instants_before_and_after_the_origin_are_converted() {
         let at = Instant::now();
         let apart = of(at + Duration::from_secs(3)) - of(at - Duration::from_millis(500));
         assert!((apart - 3500.0).abs() < 0.01, "{apart}");

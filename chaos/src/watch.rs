@@ -1,4 +1,4 @@
-//! Looks at every server each 5 ms, past firewalls: who accepts writes, and since when.
+//! Polls every server every 5 ms over its Unix socket, to record which servers accept writes and when.
 
 use crate::{depth::Depth, gather::general_log::stamped, server::Server, topology::Topology, wall};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,36 +8,36 @@ use tokio::time::{MissedTickBehavior, interval};
 
 const EVERY: Duration = Duration::from_millis(5);
 
-/// What one server was seen to be.
+/// The observed state of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
     /// Ordinary accounts can write.
     Writable,
-    /// They cannot.
+    /// Ordinary accounts cannot write.
     ReadOnly,
-    /// It does not answer.
+    /// The server does not respond.
     Silent,
 }
 
-/// A change of what was seen.
+/// A change of a server's observed state.
 #[derive(Clone, Copy, Debug)]
 pub struct Change {
-    /// Which server.
+    /// Server number.
     pub server: usize,
-    /// Its new state.
+    /// The new state.
     pub seen: Seen,
-    /// When it was first seen so.
+    /// When the state was first observed.
     pub at: Instant,
 }
 
-/// Running pollers. Dropping it ends them.
+/// The running pollers. Dropping this stops them.
 pub struct Watch {
     changes: Arc<Mutex<Vec<Change>>>,
     _tasks: JoinSet<()>,
 }
 
 impl Watch {
-    /// Starts looking.
+    /// Starts polling.
     pub fn start(topology: &Topology, depth: Depth) -> Watch {
         let changes = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
@@ -47,17 +47,17 @@ impl Watch {
         Watch { changes, _tasks: tasks }
     }
 
-    /// Every change so far, the first look included.
+    /// Returns all changes so far, including each server's initial state.
     pub fn changes(&self) -> Vec<Change> {
         self.changes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// When another server than `not` first became writable after `since`.
+    /// Returns the first change after `since` that made a server other than `not` writable.
     pub fn first_writable_elsewhere(&self, not: usize, since: Instant) -> Option<Change> {
         self.changes().into_iter().find(|c| c.server != not && c.seen == Seen::Writable && c.at >= since)
     }
 
-    /// From when on, not before `since`, this server answered: at once if it already did.
+    /// Returns the first time at or after `since` at which the server responded.
     pub fn greets_since(&self, server: usize, since: Instant) -> Option<Instant> {
         let changes: Vec<Change> = self.changes().into_iter().filter(|c| c.server == server).collect();
         let before = changes.iter().rev().find(|c| c.at < since);
@@ -67,7 +67,7 @@ impl Watch {
         changes.iter().find(|c| c.at >= since && c.seen != Seen::Silent).map(|c| c.at)
     }
 
-    /// When this server was first seen in that state after `since`.
+    /// Returns when the server first changed to this state after `since`.
     pub fn first(&self, server: usize, seen: Seen, since: Instant) -> Option<Instant> {
         self.changes()
             .into_iter()
@@ -84,7 +84,7 @@ async fn look(server: Arc<Server>, changes: Arc<Mutex<Vec<Change>>>, depth: Dept
     let mut last = None;
     loop {
         ticks.tick().await;
-        // In a general log these looks date what stands between them.
+        // In the general log, these polls date the statements between them.
         let dated = match depth {
             Depth::Full => stamped(query, wall::now()),
             Depth::Light => query.to_owned(),
