@@ -1,8 +1,8 @@
-//! Bringing real servers under `target/servers/` without root and without changing the host.
+//! Installs real servers under `target/servers/`, without root and without changing the host.
 //!
-//! A *bundle* is a set of Debian packages with its whole library closure, libc included, unpacked side by side
-//! with what the host has and run by its own loader. The packages come from `servers.lock`, exactly; when those can
-//! no longer be had, from today's closure, with a warning.
+//! A *bundle* is a set of Debian packages with all their libraries, including libc. It is unpacked separately
+//! from the host's files and run by its own loader. The exact packages come from `servers.lock`. If those are
+//! no longer available, the current versions are used with a warning.
 
 pub mod apt;
 pub mod bundle;
@@ -15,12 +15,10 @@ use bundle::Bundle;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A server program that can be run, and the directories it must be told about.
+/// An installed server program and its directories.
 #[derive(Clone, Debug)]
 pub struct Install {
-    /// Which family.
     pub flavor: Flavor,
-    /// Which one.
     pub release: Release,
     /// The program, or the wrapper that runs it under its own loader.
     pub program: PathBuf,
@@ -32,8 +30,8 @@ pub struct Install {
     pub share: PathBuf,
 }
 
-/// The server of this flavour: the one named in the environment, the one unpacked earlier or now, or, where that
-/// cannot be done, one on `PATH`. A flavour that cannot be had is a rig failure.
+/// Returns the server of this flavor. In order of preference: the one named in the environment, the unpacked
+/// bundle (installed now if necessary), or one on `PATH`. Having none is a harness failure.
 pub fn ensure(flavor: Flavor) -> Result<Install> {
     if let Some(program) = std::env::var_os(flavor.variable()).filter(|p| !p.is_empty()) {
         let program = PathBuf::from(program);
@@ -62,12 +60,12 @@ pub fn ensure(flavor: Flavor) -> Result<Install> {
     }
 }
 
-/// A small program of the network tools: the host's own, else the unpacked one.
+/// Returns a network tool: the host's if it has one, otherwise the unpacked one.
 pub fn tool(name: &str) -> Result<PathBuf> {
     program(&Bundle::tools(), name)
 }
 
-/// A program of a bundle: the host's own, else the unpacked one.
+/// Returns a program of a bundle: the host's if it has one, otherwise the unpacked one.
 pub fn program(bundle: &Bundle, name: &str) -> Result<PathBuf> {
     if let Some(found) = on_path(name) {
         return Ok(found);
@@ -75,7 +73,7 @@ pub fn program(bundle: &Bundle, name: &str) -> Result<PathBuf> {
     if !bundle.is_current() {
         bundle
             .install()
-            .map_err(|e| rig_failure(format!("{name} is not here and could not be installed: {e:#}")))?;
+            .map_err(|e| rig_failure(format!("{name} was not found and could not be installed: {e:#}")))?;
     }
     let path = bundle.program(name);
     if path.exists() {
@@ -85,7 +83,7 @@ pub fn program(bundle: &Bundle, name: &str) -> Result<PathBuf> {
     }
 }
 
-/// The first program of that name on `PATH`, `/usr/sbin` and `/sbin` included.
+/// Finds a program on `PATH`, in `/usr/sbin` or in `/sbin`.
 pub fn on_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
@@ -95,7 +93,7 @@ pub fn on_path(name: &str) -> Option<PathBuf> {
 fn unpacked(flavor: Flavor, bundle: &Bundle) -> Result<Install> {
     let program = bundle.program(flavor.program());
     let release = release_of(flavor, &program)
-        .ok_or_else(|| rig_failure(format!("{} does not run", program.display())))?;
+        .ok_or_else(|| rig_failure(format!("{} cannot be executed", program.display())))?;
     let usr = bundle.root().join("usr");
     Ok(install(flavor, release, program, usr))
 }
@@ -120,14 +118,14 @@ fn install(flavor: Flavor, release: Release, program: PathBuf, usr: PathBuf) -> 
     Install { flavor, release, program, basedir: usr, plugins, share }
 }
 
-/// Which release it is, when the program runs and is of this flavour.
+/// Returns the program's version, if it runs and is of this flavor.
 fn release_of(flavor: Flavor, program: &Path) -> Option<Release> {
     let output = Command::new(program).arg("--version").output().ok().filter(|o| o.status.success())?;
     let release = Release::read(&String::from_utf8_lossy(&output.stdout))?;
     (release.is_mariadb == (flavor == Flavor::Mariadb)).then_some(release)
 }
 
-/// What `cargo chaos install` does: each flavour asked for, and the network tools; says what is used.
+/// Implements `cargo chaos install`: installs the requested flavors and the tools, and prints their paths.
 pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
     if write_lock {
         let all = [
@@ -155,7 +153,8 @@ pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
     Ok(())
 }
 
-/// What `cargo chaos install --mariadb-11-8` does: it is used only where its program is named.
+/// Implements `cargo chaos install --mariadb-11-8`. That version is used only if `QUORATE_MARIADBD` points to
+/// it.
 pub fn later_mariadb() -> Result<()> {
     let bundle = Bundle::mariadb_11_8();
     if !bundle.is_current() {
@@ -189,7 +188,7 @@ mod tests {
 
     #[test]
     fn each_release_is_spoken_to_in_its_own_words() {
-        let said = |program: &str, text: &str| Release::read(program).unwrap().words(text);
+        let translate = |program: &str, text: &str| Release::read(program).unwrap().words(text);
         for (newest, of_8_0) in [
             ("RESET BINARY LOGS AND GTIDS", "RESET MASTER"),
             (
@@ -213,10 +212,10 @@ mod tests {
                 "CREATE USER 'a'@'%' IDENTIFIED WITH mysql_native_password BY 'b'",
             ),
         ] {
-            assert_eq!(said(MYSQL_8_0, newest), of_8_0);
-            assert_eq!(said(MYSQL_8_0_21, newest), of_8_0);
+            assert_eq!(translate(MYSQL_8_0, newest), of_8_0);
+            assert_eq!(translate(MYSQL_8_0_21, newest), of_8_0);
             for program in [MYSQL_8_4, MYSQL_9_7, MARIADB] {
-                assert_eq!(said(program, newest), newest);
+                assert_eq!(translate(program, newest), newest);
             }
         }
         for (newest, of_8_0_21) in [
@@ -224,14 +223,14 @@ mod tests {
             ("--replica-net-timeout=4", "--slave-net-timeout=4"),
             ("--log-replica-updates=ON", "--log-slave-updates=ON"),
         ] {
-            assert_eq!(said(MYSQL_8_0_21, newest), of_8_0_21);
-            assert_eq!(said(MYSQL_8_0, newest), newest);
+            assert_eq!(translate(MYSQL_8_0_21, newest), of_8_0_21);
+            assert_eq!(translate(MYSQL_8_0, newest), newest);
         }
     }
 
     /// Directories of a server are found from its program, whether a package or a vendor's archive holds it.
     #[test]
-    fn a_named_server_brings_its_own_directories() {
+    fn directories_are_derived_from_the_program_path() {
         let root = std::env::temp_dir().join(format!("quorate-named-{}", std::process::id()));
         for (program, plugins, share) in [
             ("archive/bin/mysqld", "archive/lib/plugin", "archive/share"),

@@ -1,4 +1,4 @@
-//! After a run: everything that is left is read, judged by each checker, and put into the record.
+//! Judges a finished run: collects the evidence, runs every check and fills in the record.
 
 use crate::{
     check::{
@@ -18,11 +18,9 @@ use std::time::Duration;
 /// How long a running server, or an operation that is still open at the end of a failed run, is waited for.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// What a run left, and what was found in it.
+/// The evidence of a run and the results of the checks.
 pub struct Judgement {
-    /// What it left.
     pub evidence: Evidence,
-    /// What each checker said.
     pub findings: Vec<Finding>,
 }
 
@@ -32,7 +30,7 @@ pub async fn judge(stage: &mut Stage<'_>) -> Result<Judgement> {
     if matches!(stage.record.outcome, Outcome::Failed | Outcome::RigFailed) {
         stage.primary = primary_after_failure(stage, &acks).await;
     }
-    // Before the evidence, for which a dead primary is started again.
+    // Check this first, because collecting the evidence restarts a dead primary.
     writers_left(stage).await;
     let evidence = gather::evidence(stage, &acks).await?;
     fill(stage, &evidence);
@@ -69,9 +67,9 @@ pub async fn report_open_operations(stage: &mut Stage<'_>) {
         open.is_empty().then_some(())
     });
     if ended.await.is_err() && open.is_empty() {
-        stage.record.unchecked.push("operations: no node listed them".into());
+        stage.record.unchecked.push("operations: no node returned the list".into());
     }
-    stage.record.violations.extend(open.iter().map(|o| format!("operation {} did not end: {o}", o["id"])));
+    stage.record.violations.extend(open.iter().map(|o| format!("operation {} did not finish: {o}", o["id"])));
 }
 
 fn fill(stage: &mut Stage<'_>, evidence: &Evidence) {
@@ -89,7 +87,7 @@ fn round(ms: f64) -> f64 {
     (ms * 1000.0).round() / 1000.0
 }
 
-/// What the group recorded about itself, against what was played.
+/// Compares the group's recorded recoveries with what happened in the run.
 fn group_view(stage: &mut Stage<'_>, evidence: &Evidence) {
     // The checks that need the recoveries report that they could not run.
     let Some(recoveries) = &evidence.recoveries else { return };
@@ -98,30 +96,30 @@ fn group_view(stage: &mut Stage<'_>, evidence: &Evidence) {
     for recovery in recoveries {
         let (id, state) = (&recovery["id"], recovery["state"].as_str().unwrap_or_default());
         if !matches!(state, "succeeded" | "failed" | "cancelled") {
-            record.violations.push(format!("recovery {id} did not end: {recovery}"));
+            record.violations.push(format!("recovery {id} did not finish: {recovery}"));
         }
         record.deadline_missed &= state != "failed";
         let new = recovery["new_primary"].as_str().and_then(|address| evidence.number(address));
         let writes = evidence.acks.iter().any(|ack| Some(ack.server) == new);
         if state == "succeeded" && !writes {
-            let what = format!("recovery {id} reports success, but no client could write there");
-            // A run that gave up waiting may have ended in that very moment.
-            let said =
+            let what = format!("recovery {id} reports success, but no client could write to the new primary");
+            // If the run timed out, the recovery may have finished just as the clients stopped.
+            let list =
                 if record.outcome == Outcome::Failed { &mut record.notes } else { &mut record.violations };
-            said.push(what);
+            list.push(what);
         }
     }
     if record.outcome == Outcome::Nothing && record.recoveries > 0 {
-        record.violations.push(format!("{} recoveries where nothing may happen", record.recoveries));
+        record.violations.push(format!("{} recoveries ran although none was expected", record.recoveries));
         record.outcome = Outcome::Failed;
     }
 }
 
-/// At the end at most one server may accept writes.
+/// Checks that at most one server accepts writes at the end.
 async fn writers_left(stage: &mut Stage<'_>) {
     let mut writable = Vec::new();
     for server in stage.topology.servers.iter().filter(|server| server.is_running()) {
-        let what = format!("{server} to say whether it is read-only");
+        let what = format!("{server} to report whether it is read-only");
         match wait::until(&what, GRACE, async || server.is_read_only().await).await {
             Ok(true) => {}
             Ok(false) => writable.push(server.number),

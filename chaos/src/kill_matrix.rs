@@ -1,12 +1,12 @@
-//! The kill matrix: the executing leader stopped before and after each step of a recovery, in every way that matters.
+//! The kill matrix: the leader is killed or frozen before and after each step of a recovery.
 //!
 //! ```text
-//! step:side  x  killed  x  back     started again at once
-//!                          others   another node takes over; started again at the end
-//!                          cut-off  the same, and every other node is cut off from the candidate for a while
-//!            x  frozen  x  back     thawed a moment later, drawn from the seed: it may lead still, or be half replaced
-//!                          others   thawed when the others have finished: it must send nothing any more
-//!                          cut-off  thawed while the others are cut off from the candidate, which it reaches
+//! killed  back     restarted at once
+//!         others   another node takes over; the old leader is restarted at the end
+//!         cut-off  like `others`, but the other nodes cannot reach the candidate for a while
+//! frozen  back     resumed after a short random time, when it may or may not still be the leader
+//!         others   resumed after the others have finished; it must send nothing more
+//!         cut-off  resumed while only it can reach the candidate
 //! ```
 
 mod play;
@@ -24,15 +24,16 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use std::fmt;
 
-/// `cargo chaos kill-matrix`.
+/// Arguments of `cargo chaos kill-matrix`.
 #[derive(Args)]
 pub struct KillMatrixArgs {
     #[command(flatten)]
     play: PlayArgs,
-    /// Only cases with this in their name, e.g. `intent`, `after`, `frozen others`, `publish:before killed back`
+    /// Run only cases whose name contains this, e.g. `intent`, `after`, `frozen others`, `publish:before
+    /// killed back`
     #[arg(long)]
     only: Vec<String>,
-    /// Show the cases and play none
+    /// List the cases without running them
     #[arg(long)]
     list: bool,
 }
@@ -46,18 +47,18 @@ pub enum Fate {
     Frozen,
 }
 
-/// What comes after.
+/// What happens after the leader is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum After {
-    /// It is back fast.
+    /// The leader returns quickly.
     Back,
-    /// Others finish.
+    /// The other nodes finish the recovery.
     Others,
-    /// Others are cut off from the candidate.
+    /// The other nodes are partitioned from the candidate.
     CutOff,
 }
 
-/// One cell.
+/// One cell of the matrix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Case {
     step: &'static str,
@@ -77,7 +78,7 @@ const COLUMNS: [(Fate, After); 6] = [
 ];
 
 impl Case {
-    /// Every one.
+    /// Returns all cases.
     fn all() -> Vec<Case> {
         let sides = STEPS.iter().flat_map(|step| [(step, true), (step, false)]);
         sides
@@ -85,7 +86,7 @@ impl Case {
             .collect()
     }
 
-    /// As nodes know it.
+    /// Returns the pause point, as the value of `QUORATE_PAUSE`.
     pub fn point(&self) -> String {
         format!("{}:{}", self.step, if self.before { "before" } else { "after" })
     }
@@ -103,12 +104,12 @@ impl Case {
         format!("{fate} {after}")
     }
 
-    /// Whether packets must be dropped.
+    /// Returns whether the case drops packets.
     pub fn needs_namespaces(&self) -> bool {
         self.after == After::CutOff
     }
 
-    /// The topology it plays on.
+    /// Returns the topology for this case.
     pub fn shape(&self, asked: &Shape) -> Shape {
         let mut shape = asked.clone();
         let needed = needs_semi_sync(&self.point()).then_some(1);
@@ -123,13 +124,13 @@ impl fmt::Display for Case {
     }
 }
 
-/// Plays the cases, one after another, and prints the table.
+/// Runs the cases one after another and prints the table.
 pub fn command(args: &KillMatrixArgs) -> Result<u8> {
     let wanted = |case: &Case| {
         args.only.is_empty() || args.only.iter().any(|word| case.to_string().contains(word.as_str()))
     };
     let cases: Vec<Case> = Case::all().into_iter().filter(wanted).collect();
-    ensure!(!cases.is_empty(), "no case has {:?} in its name", args.only);
+    ensure!(!cases.is_empty(), "no case matches {:?}; --list shows the names", args.only);
     if args.list {
         cases.iter().for_each(|case| println!("{case}"));
         return Ok(0);

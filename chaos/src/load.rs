@@ -1,5 +1,6 @@
-//! A node under load: thousands of streams, clients that never read, requests that are too long, connections that are
-//! never finished, floods. Meanwhile another client is served, the node's memory is bounded, and a failover goes on.
+//! `cargo chaos load`: overloads a node with thousands of streams, clients that never read, oversized
+//! requests, half-open connections and floods. Meanwhile a normal client must be served, memory must stay
+//! bounded, and a failover must succeed.
 
 mod attacks;
 mod seen;
@@ -29,38 +30,37 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::Fate;
 
-/// The most resident memory that any of it may make a node take, MiB.
+/// Maximum resident memory of the node under load, in MiB.
 const MEMORY_MOST_MIB: f64 = 512.0;
-/// Within this every stream has heard of an event.
+/// Timeout for an event to reach every stream.
 const TOLD_WITHIN: Duration = Duration::from_secs(60);
-/// Connections that are never finished, at each port.
+/// Number of half-open connections on each port.
 const HALF_OPEN: usize = 400;
 /// Connections of clients that never read.
 const NEVER_READ: usize = 40;
-/// Requests of megabytes at once.
+/// Number of concurrent oversized requests.
 const OVERSIZED: usize = 16;
-/// Connections of the flood, and calls at once on each.
+/// Connections of the flood, and concurrent calls on each.
 const FLOOD: (usize, usize) = (8, 64);
-/// Connections that come and go.
+/// Number of clients that reconnect or cancel calls continuously.
 const CHURN: usize = 4;
 
-/// What to play.
+/// The parameters of a load test.
 pub struct Load {
-    /// Which servers.
     pub flavor: Flavor,
-    /// How many nodes.
+    /// Number of nodes.
     pub nodes: u64,
     /// The topology.
     pub shape: Shape,
-    /// Streams of events.
+    /// Number of event streams.
     pub watchers: usize,
-    /// How long each attack goes on.
+    /// Duration of each attack.
     pub during: Duration,
     /// The binary.
     pub product: Product,
 }
 
-/// The node that is attacked, and what comes of it.
+/// The node under load, and the measurements taken from it.
 struct Target {
     node: Arc<Node>,
     process: Arc<Proc>,
@@ -72,7 +72,7 @@ struct Target {
 }
 
 impl Load {
-    /// Plays it all and prints a row of a table for each attack; the exit code is 0 if everything was as it must be.
+    /// Runs all attacks and prints a table row for each. Returns exit code 0 if there was no violation.
     pub async fn play(&self, run_dir: &RunDir) -> Result<u8> {
         many_files()?;
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
@@ -92,7 +92,7 @@ impl Load {
         };
         let mut stage = Stage::set(setup, &mut record).await?;
         let node = stage.group.node(stage.group.leader().await?);
-        let process = node.process().context("the leader does not run")?;
+        let process = node.process().context("the leader is not running")?;
         let meanwhile = Meanwhile::begin(&node.endpoint(), process.clone());
         let cpu = (Instant::now(), cpu_s(&process)?);
         let mut target =
@@ -103,8 +103,8 @@ impl Load {
             self.flavor, self.nodes, self.during
         );
         println!(
-            "| at the leader | another client: answers | refused first | median ms | 99 % ms | longest ms | memory MiB \
-             | CPU % | of clients' thread | how the calls ended |"
+            "| load on the leader | normal client: responses | refusals | median ms | p99 ms | max \
+             ms | memory MiB | CPU % | client thread CPU % | call results |"
         );
         println!("|---|---|---|---|---|---|---|---|---|---|");
         let played = self.attack(&mut stage, &mut target).await;
@@ -125,12 +125,12 @@ impl Load {
         let elsewhere = Elsewhere::begin()?;
         let at = elsewhere.handle();
         let (client, node) = (target.node.endpoint(), target.node.node_endpoint());
-        target.row("nothing", &[]).await;
+        target.row("none", &[]).await;
         let watchers = at.spawn(Watchers::open(client.clone(), self.watchers)).await?;
-        let watchers = watchers.map_err(|fate| anyhow!("a stream was not opened: {fate}"))?;
+        let watchers = watchers.map_err(|fate| anyhow!("could not open a stream: {fate}"))?;
         target.row(&format!("{} streams", self.watchers), &[&watchers.fates]).await;
         self.tell(stage, &watchers, "1").await?;
-        target.row("an event to each", &[&watchers.fates]).await;
+        target.row("one event to every stream", &[&watchers.fates]).await;
 
         let never = || vec![attacks::never_read(&at, &client, NEVER_READ)];
         let oversized = || vec![attacks::oversized(&at, &client, OVERSIZED)];
@@ -139,35 +139,35 @@ impl Load {
         let floods =
             || vec![attacks::flood(&at, &client, FLOOD.0, FLOOD.1), attacks::churn(&at, &client, CHURN)];
         target.under("clients that never read", never()).await;
-        target.under("requests of megabytes", oversized()).await;
-        target.under("unfinished connections", half()).await;
+        target.under("oversized requests", oversized()).await;
+        target.under("half-open connections", half()).await;
         target.under("floods", floods()).await;
 
         let all: Vec<Attack> = [never(), oversized(), half(), floods()].into_iter().flatten().collect();
         self.fail_over(stage).await?;
-        target.under("all of it, and a failover", all).await;
+        target.under("all at once, with a failover", all).await;
         self.tell(stage, &watchers, "2").await?;
-        target.row("an event to each, after it", &[&watchers.fates]).await;
+        target.row("one event to every stream, afterwards", &[&watchers.fates]).await;
         if !watchers.fates.all().is_empty() {
             target.violations.push(format!("streams ended: {}", told(&[&watchers.fates])));
         }
         drop(watchers);
-        target.row("nothing any more", &[]).await;
+        target.row("none, afterwards", &[]).await;
         judge(stage).await.map(drop)
     }
 
-    /// An event that every stream must hear of.
+    /// Triggers an event and waits until every stream has received it.
     async fn tell(&self, stage: &Stage<'_>, watchers: &Watchers, number: &str) -> Result<()> {
         let mark = format!("{MARK}{number}");
         let begun = Instant::now();
         stage.group.json(&["recoveries-enabled", "on", "--why", &mark]).await?;
-        wait::until("every stream to hear of an event", TOLD_WITHIN, async || {
+        wait::until("every stream to receive an event", TOLD_WITHIN, async || {
             (watchers.told(&mark) >= self.watchers).then_some(())
         })
         .await
-        .with_context(|| format!("{} of {} did", watchers.told(&mark), self.watchers))?;
+        .with_context(|| format!("{} of {} streams received it", watchers.told(&mark), self.watchers))?;
         println!(
-            "{} streams were told within {:.0} ms",
+            "{} streams received the event within {:.0} ms",
             self.watchers,
             begun.elapsed().as_secs_f64() * 1_000.0
         );
@@ -198,7 +198,7 @@ impl Load {
 }
 
 impl Target {
-    /// A row of what these attacks did while they went on; they end with it.
+    /// Measures while the attacks run, prints a row, and stops them.
     async fn under(&mut self, name: &str, attacks: Vec<Attack>) {
         let fates: Vec<&Fates> = attacks.iter().map(|attack| &attack.fates).collect();
         self.row(name, &fates).await;
@@ -224,26 +224,29 @@ impl Target {
             told(fates),
         );
         if seen.took.is_empty() && seen.lost.is_empty() {
-            self.violations.push(format!("{name}: another client had no answer at all"));
+            self.violations.push(format!("{name}: the normal client received no response at all"));
         }
         for lost in seen.lost {
-            self.violations
-                .push(format!("{name}: another client had no answer within {ANSWERED_WITHIN:?}: {lost}"));
+            self.violations.push(format!(
+                "{name}: the normal client received no response within {ANSWERED_WITHIN:?}: {lost}"
+            ));
         }
         if mib > MEMORY_MOST_MIB {
-            self.violations.push(format!("{name}: {mib:.0} MiB of memory, {MEMORY_MOST_MIB} are allowed"));
+            self.violations.push(format!(
+                "{name}: the node used {mib:.0} MiB of memory; the limit is {MEMORY_MOST_MIB}"
+            ));
         }
         if self.process.ended() {
-            self.violations.push(format!("{name}: the node has ended"));
+            self.violations.push(format!("{name}: the node has exited"));
         }
     }
 
-    /// What is refused is refused by name.
+    /// Checks that every call succeeded or was rejected in one of the expected ways.
     fn judge_fates(&mut self, name: &str, fates: &[&Fates]) {
         for (fate, count) in fates.iter().flat_map(|fates| fates.all()) {
             let named = [Fate::OK, Fate::OVERLOADED, Fate::TOO_LONG, Fate::Closed, Fate::Reset];
             if !named.contains(&fate) {
-                self.violations.push(format!("{name}: {count} calls ended so: {fate}"));
+                self.violations.push(format!("{name}: {count} calls had the unexpected result {fate}"));
             }
         }
     }
@@ -254,7 +257,7 @@ fn told(fates: &[&Fates]) -> String {
     all.map(|(fate, count)| format!("{fate} {count}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Connections are files.
+/// Raises the limit on open files, because each connection needs a descriptor.
 fn many_files() -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;

@@ -1,7 +1,7 @@
-//! Asking apt for a complete package closure, with lists, sources and status of our own.
+//! Resolves packages and all their dependencies with apt, using private lists, sources and status.
 //!
-//! The host's apt configuration (proxies) is used, its state is not touched. The status file is empty, so "what
-//! would be installed" is everything that is needed, libc included.
+//! The host's apt configuration (proxies) is used, but its state is not touched. The status file is empty, so
+//! apt lists everything that is needed, including libc.
 
 use super::lock::Deb;
 use anyhow::{Context, Result, bail};
@@ -23,12 +23,12 @@ impl Mirrors {
         let output = Command::new("apt-get")
             .args(["indextargets", "--format", "$(SITE) $(RELEASE)", "Created-By: Packages"])
             .output()
-            .context("apt-get is not here: the rig unpacks Debian packages")?;
+            .context("apt-get was not found; the harness needs it to download Debian packages")?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         Mirrors::from_targets(&text).context("this host's apt has no Debian archive among its sources")
     }
 
-    /// `text` holds one `SITE RELEASE` a line.
+    /// Parses lines of the form `SITE RELEASE`.
     fn from_targets(text: &str) -> Option<Mirrors> {
         let targets: Vec<(&str, &str)> = text.lines().filter_map(|l| l.split_once(' ')).collect();
         let debian = targets
@@ -48,7 +48,7 @@ impl Mirrors {
         Some(Mirrors { debian: debian.to_string(), security })
     }
 
-    /// The address of the archive a lock line names.
+    /// Returns the URL of the archive that a line of the lock file names.
     pub fn archive(&self, name: &str) -> &str {
         if name == "debian-security" { &self.security } else { &self.debian }
     }
@@ -63,7 +63,8 @@ impl Mirrors {
     }
 }
 
-/// The closure of `packages` in `suites` (archive name, suite), as it is today. State is kept in `dir`.
+/// Resolves the current versions of `packages` and their dependencies in `suites` (archive name, suite).
+/// apt's state is kept in `dir`.
 pub fn closure(
     mirrors: &Mirrors,
     dir: &Path,
@@ -100,7 +101,7 @@ pub fn closure(
         .filter(|d| wanted(&d.package))
         .collect();
     match packages.iter().find(|p| !debs.iter().any(|d| d.package == **p)) {
-        Some(missing) => bail!("{missing} is not in the archive's answer"),
+        Some(missing) => bail!("apt did not list the package {missing}"),
         None => Ok(debs),
     }
 }
@@ -127,7 +128,7 @@ fn apt_get(dir: &Path) -> Command {
     command
 }
 
-/// `'URI' file size SHA256:hash`
+/// Parses a line of the form `'URI' file size SHA256:hash`.
 fn parse_uri_line(mirrors: &Mirrors, line: &str) -> Option<Deb> {
     let mut words = line.split_whitespace();
     let uri = words.next()?.trim_matches('\'');
@@ -140,7 +141,7 @@ fn parse_uri_line(mirrors: &Mirrors, line: &str) -> Option<Deb> {
     Some(Deb { package, version, sha256, archive, path })
 }
 
-/// Maintenance tools and interpreters that no server loads are left out.
+/// Returns false for maintenance tools and interpreters that no server loads.
 fn wanted(package: &str) -> bool {
     let exact = ["perl", "dpkg", "tar", "debconf", "coreutils", "libcap2-bin", "libpam-cap"];
     let prefix = ["perl-", "libperl", "libgdbm"];

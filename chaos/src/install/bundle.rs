@@ -13,7 +13,8 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Runs a program of the prefix under the prefix's own loader. It execs: the pid the rig starts is the server.
+/// A script that runs a program of the bundle with the bundle's own loader. It uses exec, so the pid that the
+/// harness starts is the server's.
 const WRAPPER: &str = r#"#!/bin/sh
 here=$(CDPATH= cd -- "$(dirname -- "$0")/.." && pwd -P)/root
 name=${0##*/}
@@ -30,7 +31,7 @@ done
 exec "$ld" --argv0 "$prog" --library-path "${libs#:}" "$prog" "$@"
 "#;
 
-/// What to unpack, from where.
+/// The packages of a bundle and their origin.
 pub struct Bundle {
     /// Directory name and the first word of its lock lines.
     pub name: &'static str,
@@ -40,7 +41,7 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// The servers of a flavour.
+    /// Returns the bundle with the server of this flavor.
     pub fn of(flavor: Flavor) -> Bundle {
         match flavor {
             Flavor::Mysql => Bundle {
@@ -58,7 +59,7 @@ impl Bundle {
         }
     }
 
-    /// A later MariaDB, for those who ask for it.
+    /// Returns the optional bundle with a newer MariaDB.
     pub fn mariadb_11_8() -> Bundle {
         Bundle {
             name: "mariadb-11.8",
@@ -68,7 +69,7 @@ impl Bundle {
         }
     }
 
-    /// Programs for partitions, where the host has none.
+    /// Returns the bundle with the tools for partitions, for hosts that lack them.
     pub fn tools() -> Bundle {
         Bundle {
             name: "tools",
@@ -78,7 +79,7 @@ impl Bundle {
         }
     }
 
-    /// What leads applications to a primary elsewhere.
+    /// Returns the bundle with HAProxy, for tests of load balancer integration.
     pub fn haproxy() -> Bundle {
         Bundle {
             name: "haproxy",
@@ -88,7 +89,7 @@ impl Bundle {
         }
     }
 
-    /// Where others may look for the primary.
+    /// Returns the bundle with etcd, for tests that publish the primary there.
     pub fn etcd() -> Bundle {
         Bundle {
             name: "etcd",
@@ -98,7 +99,7 @@ impl Bundle {
         }
     }
 
-    /// What reads metrics and alerts.
+    /// Returns the bundle with `promtool`, for tests of metrics and alert rules.
     pub fn prometheus() -> Bundle {
         Bundle {
             name: "prometheus",
@@ -112,24 +113,25 @@ impl Bundle {
         paths::servers().join(self.name)
     }
 
-    /// The root the packages were unpacked into.
+    /// Returns the directory into which the packages are unpacked.
     pub fn root(&self) -> PathBuf {
         self.dir().join("root")
     }
 
-    /// The wrapper of one of its programs.
+    /// Returns the wrapper of one of the bundle's programs.
     pub fn program(&self, name: &str) -> PathBuf {
         self.dir().join("bin").join(name)
     }
 
-    /// Unpacked and complete, and not from an older lock.
+    /// Returns whether the bundle is completely unpacked and matches the current lock file.
     pub fn is_current(&self) -> bool {
         let Ok(mark) = std::fs::read_to_string(self.dir().join(".complete")) else { return false };
-        // Today's closure was the fallback: it stays until `cargo clean` or a new lock.
+        // A bundle built from fallback versions also counts, until `cargo clean` or a change of the lock
+        // file.
         mark.ends_with(&lock_mark(self.name))
     }
 
-    /// Today's closure.
+    /// Resolves the current versions of the packages and their dependencies.
     pub fn closure(&self, mirrors: &Mirrors) -> Result<Vec<Deb>> {
         apt::closure(
             mirrors,
@@ -139,7 +141,7 @@ impl Bundle {
         )
     }
 
-    /// Downloads and unpacks: the locked packages, else today's with a warning.
+    /// Downloads and unpacks the locked packages, or the current versions with a warning.
     pub fn install(&self) -> Result<()> {
         let mirrors = Mirrors::of_host();
         let locked = lock::read(self.name)?;
@@ -150,14 +152,15 @@ impl Bundle {
         match exact {
             Ok(()) if !locked.is_empty() => self.unpack(&locked, "locked"),
             outcome => {
-                let why = outcome
-                    .err()
-                    .map_or_else(|| "the lock does not name it".to_string(), |e| format!("{e:#}"));
+                let why = outcome.err().map_or_else(
+                    || "the lock file does not list this bundle".to_string(),
+                    |e| format!("{e:#}"),
+                );
                 eprintln!(
-                    "chaos: warning: {}: the exact packages of servers.lock cannot be had ({why})",
+                    "chaos: warning: {}: the exact packages of servers.lock are unavailable ({why})",
                     self.name
                 );
-                eprintln!("chaos: warning: {}: taking today's versions instead", self.name);
+                eprintln!("chaos: warning: {}: using the current versions instead", self.name);
                 let mirrors = mirrors?;
                 let today = self.closure(&mirrors)?;
                 fetch::all(&today, Some(&mirrors))?;
@@ -220,7 +223,7 @@ fn write_wrappers(dir: &Path, programs: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Changes when the lock's lines of this bundle, or the wrapper, change.
+/// Returns a hash of the wrapper and of the bundle's lines in the lock file.
 fn lock_mark(bundle: &str) -> String {
     let mut hasher = DefaultHasher::new();
     WRAPPER.hash(&mut hasher);

@@ -1,4 +1,5 @@
-//! Downloading packages into the cache, by apt's own transport (it knows the host's proxies), checked by hash.
+//! Downloads packages into the cache with apt's transport, which knows the host's proxies, and verifies their
+//! hashes.
 
 use super::{apt::Mirrors, lock::Deb};
 use crate::paths;
@@ -7,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Where a package lies in the cache.
+/// Returns the path of a package in the cache.
 pub fn cached(deb: &Deb) -> PathBuf {
     let short = deb.sha256.get(..12).unwrap_or(&deb.sha256);
     paths::cache().join("debs").join(format!(
@@ -26,8 +27,10 @@ pub fn all(debs: &[Deb], mirrors: Option<&Mirrors>) -> Result<()> {
         if missing.is_empty() {
             return Ok(());
         }
-        let mirrors = mirrors
-            .context("packages are missing in the cache, and this host has no Debian archive to ask")?;
+        let mirrors = mirrors.context(
+            "packages are missing from the cache, and this host has no Debian archive among its \
+                 apt sources",
+        )?;
         download(&missing, mirrors)
     })
 }
@@ -38,7 +41,7 @@ fn download(debs: &[&Deb], mirrors: &Mirrors) -> Result<()> {
     command.args(["-oAPT::Sandbox::User=root", "-qq", "download-file"]).env("LC_ALL", "C");
     let mut partial = Vec::new();
     for deb in debs {
-        // Downloaded under another name, so that an interrupted or concurrent run leaves no half file in place.
+        // Download under a temporary name, so that an interrupted or concurrent run leaves no partial file.
         let part = cached(deb).with_extension(format!("{}.part", std::process::id()));
         let _ = std::fs::remove_file(&part);
         command.arg(format!("{}/{}", mirrors.archive(&deb.archive), deb.path));
@@ -54,8 +57,8 @@ fn download(debs: &[&Deb], mirrors: &Mirrors) -> Result<()> {
         }
     }
     if let Some(deb) = debs.iter().find(|d| !is_good(d)) {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let line = said.lines().find(|l| l.starts_with("E:")).unwrap_or("no error given");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let line = stderr.lines().find(|l| l.starts_with("E:")).unwrap_or("no error given");
         bail!("{} {}: {line}", deb.package, deb.version);
     }
     Ok(())
@@ -71,7 +74,7 @@ fn hash(path: &Path) -> Option<String> {
     String::from_utf8_lossy(&output.stdout).split_whitespace().next().map(str::to_string)
 }
 
-/// Three attempts, a second apart: a mirror's hiccup is not worth a red run.
+/// Makes up to three attempts, one second apart, so that a transient mirror error does not fail a run.
 pub fn three_times<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let mut left = 3;
     loop {

@@ -1,4 +1,5 @@
-//! `servers.lock`: the exact packages of each bundle, one a line: bundle, package, version, sha256, archive, path.
+//! `servers.lock`: the exact packages of each bundle, one per line: bundle, package, version, sha256,
+//! archive, path.
 
 use super::{apt::Mirrors, bundle::Bundle};
 use crate::paths;
@@ -19,7 +20,7 @@ pub struct Deb {
     pub path: String,
 }
 
-/// The packages the lock names for a bundle; empty when the lock does not know it.
+/// Returns the locked packages of a bundle; empty if the lock file does not list it.
 pub fn read(bundle: &str) -> Result<Vec<Deb>> {
     let text = std::fs::read_to_string(paths::lock_file()).context("chaos/servers.lock")?;
     Ok(parse(&text, bundle))
@@ -42,11 +43,11 @@ fn parse(text: &str, bundle: &str) -> Vec<Deb> {
         .collect()
 }
 
-/// Writes the lock anew from today's closures.
+/// Regenerates the lock file from the current package versions.
 pub fn write(bundles: &[Bundle]) -> Result<()> {
     let mirrors = Mirrors::of_host()?;
     let mut text = String::from(
-        "# Exact packages of the rig's servers and network tools (amd64): bundle package version sha256 archive path\n\
+        "# Exact packages of the harness's servers and network tools (amd64): bundle package version sha256 archive path\n\
          # Written by `cargo chaos install --write-lock`.\n",
     );
     for bundle in bundles {

@@ -1,4 +1,5 @@
-//! Playing one case: the primary dies, the leader is stopped at its point, and the rest of the group goes on.
+//! Runs one case: the primary is killed, the leader is stopped at its pause point, and the rest of the group
+//! continues.
 
 use super::{After, Case, Fate};
 use crate::{
@@ -17,15 +18,16 @@ use rustix::process::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long the others are cut off from the candidate: long enough for an election and for what a successor tries.
+/// Duration of the partition from the candidate: long enough for an election and the new leader's first
+/// attempts.
 const CUT_FOR: Duration = Duration::from_secs(6);
-/// From here on a frozen leader is thawed in the midst of that.
+/// Time into that partition at which a frozen leader is resumed.
 const THAWED_AFTER: Duration = Duration::from_millis(2_500);
-/// How long a thawed node is watched: its own deadlines are over then.
+/// How long a resumed node is observed. Its own timeouts have expired by then.
 const WATCHED: Duration = Duration::from_secs(4);
 
 impl Case {
-    /// Plays it.
+    /// Runs the case.
     pub async fn play(self, stage: &mut Stage<'_>) -> Result<()> {
         let preferred = preferred(stage).await?;
         stage.mark_fault();
@@ -40,7 +42,7 @@ impl Case {
             cut.wait_hit().await?;
         }
         stage.fault_is_in_place();
-        stage.record.reason = format!("node {} held at {}", leader.id, self.point());
+        stage.record.reason = format!("node {} was paused at {}", leader.id, self.point());
         match (self.fate, self.after) {
             (Fate::Killed, After::Back) => {
                 start_again(stage, &leader)?;
@@ -69,10 +71,10 @@ impl Case {
                 settle(stage).await?;
             }
         }
-        stage.group.wait_ready().await.context("with all nodes back")
+        stage.group.wait_ready().await.context("waiting for the group after all nodes are back")
     }
 
-    /// Stops the leader, sees it stopped, and lets nobody pause any more.
+    /// Kills or freezes the leader, confirms it, and disables the pause point for all nodes.
     async fn stop(&self, stage: &mut Stage<'_>, leader: &Node) -> Result<()> {
         match self.fate {
             Fate::Killed => leader.kill().await?,
@@ -88,29 +90,29 @@ impl Case {
 }
 
 fn start_again(stage: &mut Stage<'_>, leader: &Node) -> Result<()> {
-    stage.say(format!("node {} is started again", leader.id));
+    stage.say(format!("node {} is restarted", leader.id));
     leader.launch(stage.run_dir)
 }
 
 fn thaw(stage: &mut Stage<'_>, leader: &Node) -> Result<()> {
-    stage.say(format!("node {} is thawed", leader.id));
+    stage.say(format!("node {} is resumed", leader.id));
     stage.thawed.push(Thawed { node: leader.id, at_ms: wall::now() });
     leader.signal(Signal::CONT)
 }
 
-/// The candidate that would be chosen now, as the group says.
+/// Returns the candidate that the group would choose now.
 async fn preferred(stage: &Stage<'_>) -> Result<String> {
     let plan = stage.group.json(&["plan", &stage.primary().address()]).await?;
     plan["new_primary"].as_str().map(str::to_owned).with_context(|| format!("no candidate: {plan}"))
 }
 
-/// Cuts every node but the leader off from the candidate: the one that was decided on, or the one that would be.
+/// Partitions every node except the leader from the candidate that was, or would be, chosen.
 async fn cut_off(stage: &mut Stage<'_>, leader: &Node, preferred: &str) -> Result<Vec<Cut>> {
     let decided = stage.group.recoveries().await.ok();
     let decided = decided.and_then(|list| list.into_iter().find(|r| r.state == "running")?.new_primary);
     let candidate = decided.unwrap_or_else(|| preferred.to_owned());
     let server = stage.topology.servers.iter().find(|server| server.address() == candidate);
-    let ip = server.context("the candidate is no server of the rig")?.place.ip;
+    let ip = server.context("the candidate is not a server of this run")?.place.ip;
     let others = stage.group.nodes.iter().filter(|node| node.id != leader.id);
     let cuts = others.map(|node| Cut::between(&node.place, &[ip])).collect::<Result<Vec<_>>>()?;
     stage.say(format!("every node but {} is cut off from {candidate}", leader.id));
@@ -129,14 +131,14 @@ async fn heal(stage: &mut Stage<'_>, cuts: Vec<Cut>, after: Duration) -> Result<
     Ok(())
 }
 
-/// Waits until nothing is going on any more: the last recovery succeeded, clients write to the group's primary, and every
-/// server that runs follows it, but for those that the record says a person must re-point. More than one recovery may be
-/// needed, and the first choice may not be the last.
+/// Waits until the last recovery has succeeded, clients write to the new primary, and all replicas replicate
+/// from it, except those recorded as left behind. This may take several recoveries, with different
+/// candidates.
 async fn settle(stage: &mut Stage<'_>) -> Result<()> {
     let mut last = String::new();
     let settled = wait::every(
         Duration::from_millis(50),
-        "a new primary, and nothing running",
+        "a new primary with no recovery running",
         RECOVER_WITHIN,
         async || {
             let end = end_of(stage).await;
@@ -162,7 +164,7 @@ async fn settle(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Number of the settled primary, or what is still open.
+/// Returns the number of the new primary if the cluster has settled, or else what is still missing.
 async fn end_of(stage: &Stage<'_>) -> Result<usize, String> {
     let recoveries = stage.group.recoveries().await.map_err(|e| format!("{e:#}"))?;
     let newest = recoveries.first().ok_or("no recovery yet")?;
@@ -184,13 +186,13 @@ async fn end_of(stage: &Stage<'_>) -> Result<usize, String> {
     for replica in servers.iter().filter(bound) {
         let status = replica.replica_status().await;
         if !status.as_ref().is_some_and(|s| s.source == address && s.is_running()) {
-            return Err(format!("{replica} does not follow {address}: {status:?}"));
+            return Err(format!("{replica} does not replicate from {address}: {status:?}"));
         }
     }
     Ok(primary.number)
 }
 
-/// The record's times, from what the clients and the watch saw.
+/// Fills in the record's times from what the clients and the poller observed.
 fn times(stage: &mut Stage<'_>) {
     let Some(fault) = stage.fault else { return };
     let ms = |at: Instant| crate::stage::millis(at.saturating_duration_since(fault));

@@ -1,4 +1,4 @@
-//! The matrix as a table: a row for each moment, a column for each fate.
+//! The kill matrix as a table, with a row for each pause point and a column for each fault.
 
 use super::{COLUMNS, Case};
 use crate::{
@@ -7,7 +7,8 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// For documents: what came of each case, and the time of the clients' first write elsewhere.
+/// Returns a Markdown table with each case's result or, if it passed, the time until the first write on the
+/// new primary.
 pub fn table<'a>(played: impl Iterator<Item = (&'a Case, &'a Record)>) -> String {
     let mut order = Vec::new();
     let mut cells: BTreeMap<(String, String), String> = BTreeMap::new();
@@ -35,7 +36,7 @@ fn cell(record: &Record) -> String {
     match record.verdict(&[Outcome::Recovered]) {
         Verdict::Passed => time,
         Verdict::NoResult if record.outcome == Outcome::Skipped => "skipped".into(),
-        Verdict::NoResult => "rig".into(),
+        Verdict::NoResult => "harness failure".into(),
         Verdict::Broken if record.violations.is_empty() => format!("**{:?}**", record.outcome).to_lowercase(),
         Verdict::Broken => "**violation**".into(),
     }
@@ -47,7 +48,7 @@ mod tests {
     use crate::{flavor::Flavor, kill_matrix::After, kill_matrix::Fate};
 
     #[test]
-    fn what_was_not_played_is_empty_and_what_broke_is_loud() {
+    fn missing_cases_are_empty_and_failures_are_bold() {
         let record = |outcome, violations: Vec<String>| {
             let record = Record::begin("kill-matrix", Flavor::Mysql, 3, 1, 1);
             Record { outcome, violations, first_write_ms: Some(1234.0), ..record }
