@@ -1,9 +1,9 @@
-//! The test rig of Quorate: real servers, real nodes, faults, an independent client, and checks.
+//! Quorate's test harness: real servers, real nodes, injected faults, independent clients and checks.
 //!
-//! In reading order: `install` (servers under `target/`), `topology` and `server`, `net` (loopback or namespaces),
-//! `client` and `watch` (what the world sees), `node` (Quorate), `scenario` and `kill_matrix` (what is played), `runner`;
-//! `gather` (what a run left), `check` (what that says), `judge`. The rig knows Quorate only as a program: its command
-//! line and what it prints.
+//! Suggested reading order: `install` (servers under `target/`), `topology` and `server`, `net` (loopback or
+//! namespaces), `client` and `watch` (the view from outside), `node` (Quorate), `scenario` and `kill_matrix`
+//! (test cases), `runner`, `gather` (collects evidence), `check` and `judge` (evaluate it). The harness uses
+//! Quorate only as a program, through its command line and output.
 
 mod act;
 mod authority;

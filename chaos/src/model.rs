@@ -1,28 +1,28 @@
-//! `cargo chaos model`: explores the life of a recovery as far as it is told (`tests/model`).
+//! `cargo chaos model`: runs the bounded model checker for recoveries (`tests/model`).
 
 use crate::{paths, sim};
 use anyhow::Result;
 use clap::Args;
 use std::process::Command;
 
-/// What is handed on to the model.
+/// Arguments that are passed to the model checker.
 #[derive(Args)]
 pub struct ModelArgs {
-    /// Events on one path, at most
+    /// Maximum number of events on one path
     #[arg(long)]
     depth: Option<usize>,
-    /// Faults on one path, at most
+    /// Maximum number of faults on one path
     #[arg(long)]
     faults: Option<u32>,
-    /// Only scenarios with these words in their name
+    /// Run only scenarios whose name contains this
     #[arg(long)]
     only: Option<String>,
-    /// The profile of ordinary tests: built at once, a fifth as fast
+    /// Use the ordinary test profile: quick to build, but five times slower
     #[arg(long)]
     dev: bool,
 }
 
-/// Builds and runs it; its exit code is this one's.
+/// Builds and runs the model checker, and returns its exit code.
 pub fn run(args: &ModelArgs) -> Result<u8> {
     let mut command = Command::new(sim::build("model", args.dev)?);
     command.current_dir(paths::root());

@@ -1,5 +1,6 @@
-//! `cargo chaos mutants`: each planted mistake (`src/mistake.rs`) is made, and must be caught: by a named check of the
-//! simulation, or by the test that `ways` names. A check or test that nothing can fail proves nothing; these were seen to.
+//! `cargo chaos mutants`: enables each mutant (an injected bug, see `src/mutant.rs`) and verifies that a
+//! check of the simulation, or the test listed for it, fails. This shows that the checks and tests can detect
+//! real bugs.
 
 mod programs;
 mod table;
@@ -16,41 +17,41 @@ use self::{
 };
 use crate::{install, rig_error::rig_failure};
 
-/// What is asked for.
+/// Arguments of `cargo chaos mutants`.
 #[derive(Args)]
 pub struct MutantsArgs {
-    /// Only these; without it, all
+    /// Test only this mutant (repeatable) [default: all]
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
-    /// Seeds after which a mistake counts as not caught
+    /// Number of seeds after which a mutant counts as not caught
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
-    /// Seeds at once
+    /// Number of seeds to run in parallel
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Plays all seeds, to see every check that fails, and not only the first
+    /// Run all seeds, to find every check that fails and not only the first
     #[arg(long)]
     all_checks: bool,
-    /// The profile of ordinary tests: built at once, a fifth as fast
+    /// Use the ordinary test profile: quick to build, but five times slower
     #[arg(long)]
     dev: bool,
 }
 
-/// What caught a mistake, one way.
+/// One detection of a mutant.
 #[derive(Debug, Clone)]
 pub struct Catch {
     /// The check or the test.
     by: String,
-    /// Seeds and simulated minutes, where it was the simulation.
+    /// Seeds and simulated minutes that were needed, if the simulation caught it.
     after: Option<(u64, u64)>,
 }
 
-/// A mistake with what became of it.
+/// A mutant and its results.
 struct Tried {
     planted: Planted,
-    /// By each way: what caught it, or why it was not caught.
+    /// For each detector, the detection or why there was none.
     ends: Vec<Result<Catch, String>>,
-    /// Checks of the simulation that failed, with the seeds that took.
+    /// The simulation's checks that failed, each with the number of seeds needed.
     checks: BTreeMap<String, u64>,
 }
 
@@ -60,7 +61,7 @@ impl Tried {
     }
 }
 
-/// Builds, tries, tells; the exit code.
+/// Builds the programs, tests each mutant, prints the results and returns the exit code.
 pub fn run(args: &MutantsArgs) -> Result<u8> {
     let only = |way: &&Way| args.only.is_empty() || args.only.iter().any(|name| name == way.mistake);
     let ways: Vec<&Way> = WAYS.iter().filter(only).collect();
@@ -77,10 +78,10 @@ pub fn run(args: &MutantsArgs) -> Result<u8> {
         install::ensure(*flavor)?;
     }
     if !green(&programs, &ways, args)? {
-        println!("mutants: not even without a mistake is everything green");
+        println!("mutants: the checks fail even without a mutant");
         return Ok(1);
     }
-    println!("without a mistake everything is green, after {} s", began.elapsed().as_secs());
+    println!("baseline without a mutant passed in {} s", began.elapsed().as_secs());
     let mut tried = Vec::new();
     for way in ways {
         let one = attempt(&programs, way, &planted[way.mistake], args)?;
@@ -93,14 +94,14 @@ pub fn run(args: &MutantsArgs) -> Result<u8> {
         tried.iter().filter(|one| !one.caught()).map(|one| one.planted.name.as_str()).collect();
     println!("the table is in {}", file.display());
     let (caught, all, took) = (tried.len() - missed.len(), tried.len(), began.elapsed().as_secs());
-    println!("mutants: {caught} of {all} mistakes were caught, in {took} s beside building");
+    println!("mutants: {caught} of {all} were caught in {took} s, excluding the build");
     if !missed.is_empty() {
         println!("NOT CAUGHT: {}", missed.join(", "));
     }
     Ok(u8::from(!missed.is_empty()))
 }
 
-/// Every mistake of the program has its way here, and none is tried that it does not have.
+/// Verifies that the mutants in the build and those in [`WAYS`] are the same.
 fn agree(planted: &BTreeMap<String, Planted>) -> Result<()> {
     let known = |name: &str| WAYS.iter().any(|way| way.mistake == name);
     let nameless: Vec<&str> = planted.keys().map(String::as_str).filter(|name| !known(name)).collect();
@@ -109,12 +110,13 @@ fn agree(planted: &BTreeMap<String, Planted>) -> Result<()> {
     match nameless.is_empty() && gone.is_empty() {
         true => Ok(()),
         false => Err(rig_failure(format!(
-            "chaos/src/mutants/ways.rs and src/mistake.rs differ: no way for {nameless:?}, no mistake {gone:?}"
+            "the mutant lists in chaos/src/mutants and src/mutant.rs differ: no detector for \
+             {nameless:?}, no such mutant {gone:?}"
         ))),
     }
 }
 
-/// The same build without a mistake: everything that is to fail below must pass here.
+/// Returns whether every detector passes on the same build when no mutant is enabled.
 fn green(programs: &Programs, ways: &[&Way], args: &MutantsArgs) -> Result<bool> {
     let mut all: Vec<&By> = ways.iter().flat_map(|way| way.by).collect();
     all.sort();
@@ -124,7 +126,7 @@ fn green(programs: &Programs, ways: &[&Way], args: &MutantsArgs) -> Result<bool>
         let failed = match by {
             By::Sim => {
                 let hunted = programs.hunt(None, args.seeds, args.jobs, true)?;
-                println!("without a mistake: {} seeds, {} simulated minutes", hunted.seeds, hunted.minutes);
+                println!("baseline: {} seeds, {} simulated minutes", hunted.seeds, hunted.minutes);
                 hunted.broken.into_iter().map(|broken| broken.check).collect()
             }
             By::Test { target, name, .. } => match programs.test(None, target, name)? {
@@ -132,7 +134,7 @@ fn green(programs: &Programs, ways: &[&Way], args: &MutantsArgs) -> Result<bool>
                 false => vec![format!("{target} {name}")],
             },
         };
-        failed.iter().for_each(|what| println!("without a mistake FAILED: {what}"));
+        failed.iter().for_each(|what| println!("baseline FAILED: {what}"));
         green &= failed.is_empty();
     }
     Ok(green)
@@ -157,7 +159,7 @@ fn attempt(programs: &Programs, way: &Way, planted: &Planted, args: &MutantsArgs
     Ok(tried)
 }
 
-/// The check that failed in the earliest seed; of several in that seed, all.
+/// Returns the checks that failed in the earliest failing seed.
 fn first(hunted: &Hunted) -> Result<Catch, String> {
     let Some(least) = hunted.broken.iter().min_by_key(|one| one.seeds) else {
         return Err(format!("no check failed in {} seeds", hunted.seeds));

@@ -1,6 +1,8 @@
-//! Where processes live: on loopback, each on its own port, or each in a network namespace of its own on one bridge.
+//! The network of a run. Processes either share loopback with different ports, or each has its own network
+//! namespace on a common bridge.
 //!
-//! Namespaces need no root where the kernel lets users make them: the rig then runs itself again under `unshare`.
+//! Namespaces need no root if the kernel allows user namespaces; the harness then re-executes itself under
+//! `unshare`.
 
 pub mod firewall;
 pub mod reexec;
@@ -20,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU16, Ordering};
 use std::time::Duration;
 
-/// An address, and the namespace behind it if it has one.
+/// A simulated host: an IP address, and its network namespace if it has one.
 #[derive(Clone)]
 pub struct Place {
     /// Servers and nodes listen here.
@@ -31,15 +33,15 @@ pub struct Place {
 }
 
 impl Place {
-    /// Puts another network card into the machine: the same address behind another hardware address. What a server makes
-    /// of it shows at its next start.
+    /// Simulates replacing the network card: the IP address stays and the MAC address changes. A server
+    /// notices at its next start.
     pub fn change_card(&self) -> Result<()> {
         let holder = self.namespace.ok_or_else(|| rig_failure("a network card needs namespaces"))?;
         let inside = format!("--net=/proc/{holder}/ns/net");
         let ip = install::tool("ip")?.display().to_string();
         let [a, b, c, d]: [u8; 4] = rand::random();
         let card = format!("02:00:{a:02x}:{b:02x}:{c:02x}:{d:02x}");
-        // Others learn of it as from a real one: it says who it is when it goes up.
+        // Announce the new address by ARP when the link comes up, as a real card would.
         process::run("nsenter", &[&inside, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/eth0/arp_notify"])?;
         for words in [["down", "", ""], ["address", &card, ""], ["up", "", ""]].map(|w| w.map(str::to_owned))
         {
@@ -52,7 +54,7 @@ impl Place {
     }
 }
 
-/// Hands out places and ports.
+/// The allocator of hosts and ports.
 pub struct Net {
     namespaces: bool,
     next_host: AtomicU8,
@@ -62,18 +64,18 @@ pub struct Net {
 const BRIDGE: &str = "qbr0";
 
 impl Net {
-    /// Everything on 127.0.0.1.
+    /// Returns a network in which everything runs on 127.0.0.1.
     pub fn loopback() -> Net {
         // Below the kernel's ephemeral range, so that no outgoing connection takes the port of a server that is down.
         let first = rand::rng().random_range(10_000..28_000);
         Net { namespaces: false, next_host: AtomicU8::new(0), next_port: AtomicU16::new(first) }
     }
 
-    /// A bridge in this process's network namespace, which must be one of its own (see `reexec`).
+    /// Creates a bridge in this process's network namespace, which must be a private one (see `reexec`).
     pub fn namespaces() -> Result<Net> {
         let ip = install::tool("ip")?;
         process::run(&ip, &["link", "set", "lo", "up"])?;
-        // The bridge outlives a run of several: it ends with the namespace.
+        // The bridge is reused by later runs, and disappears with the namespace.
         if process::run(&ip, &["link", "show", BRIDGE]).is_err() {
             process::run(&ip, &["link", "add", BRIDGE, "type", "bridge"])?;
             process::run(&ip, &["addr", "add", "10.77.0.1/24", "dev", BRIDGE])?;
@@ -82,7 +84,7 @@ impl Net {
         Ok(Net { namespaces: true, next_host: AtomicU8::new(10), next_port: AtomicU16::new(0) })
     }
 
-    /// A place for one process.
+    /// Allocates a host for one process.
     pub async fn place(&self, run: &RunDir) -> Result<Place> {
         if !self.namespaces {
             return Ok(Place { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), namespace: None, _holder: None });
@@ -127,10 +129,10 @@ impl Net {
         Ok(Place { ip: address, namespace: Some(pid), _holder: Some(Arc::new(holder)) })
     }
 
-    /// A port that nobody listens on at that place; `wish` where every process has an address of its own.
-    pub fn port(&self, wish: u16) -> Result<u16> {
+    /// Returns a free port. With namespaces every process has its own address, so that is `preferred`.
+    pub fn port(&self, preferred: u16) -> Result<u16> {
         if self.namespaces {
-            return Ok(wish);
+            return Ok(preferred);
         }
         for _ in 0..1000 {
             let port = self.next_port.fetch_add(1, Ordering::Relaxed);

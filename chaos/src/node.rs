@@ -1,4 +1,4 @@
-//! One Quorate node: its file, its directories, its process.
+//! One Quorate node: its configuration file, directories and process.
 
 use crate::{
     authority,
@@ -16,25 +16,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// What every node of a group is given.
+/// The binary and settings shared by all nodes of a group.
 #[derive(Clone)]
 pub struct Kit {
     /// The binary.
     pub product: Product,
-    /// What the nodes run first, where that is an earlier release.
+    /// The binary of an earlier release, with which the nodes start if it is set.
     pub previous: Option<PathBuf>,
     /// TLS on both ports.
     pub tls: bool,
-    /// TLS to the servers, checked against the run's authority.
+    /// TLS to the servers, verified against the run's CA.
     pub servers_tls: bool,
-    /// An HTTP port, which binaries of old do not know.
+    /// Whether to configure an HTTP port, which old releases do not support.
     pub http: bool,
-    /// More environment.
+    /// Extra environment variables.
     pub env: Vec<(String, String)>,
 }
 
 impl Kit {
-    /// Nothing but the program.
+    /// Returns settings without TLS, HTTP or extra environment.
     pub fn plain(product: &Product) -> Kit {
         Kit {
             product: product.clone(),
@@ -47,30 +47,29 @@ impl Kit {
     }
 }
 
-/// The group's name in every node's file.
+/// The group's name in every node's configuration file.
 const GROUP: &str = "chaos";
 
 /// A node of the group.
 pub struct Node {
-    /// Its id in the group.
     pub id: u64,
-    /// Where it runs.
+    /// IP address and network namespace.
     pub place: Place,
     node_port: u16,
     client_port: u16,
     http_port: u16,
     dir: PathBuf,
     kit: Kit,
-    /// The earlier release has its turn.
+    /// Whether the node runs the earlier release.
     of_old: AtomicBool,
-    /// Clocks and syncs apart from the machine's, where the run wants that.
+    /// Controls for the node's clocks and syncs, if the scenario uses them.
     dials: Option<Dials>,
     process: Mutex<Option<Arc<Proc>>>,
     outside: AtomicBool,
 }
 
 impl Node {
-    /// Writes the node's file and starts it.
+    /// Writes the node's configuration file and starts it.
     pub async fn start(run: &RunDir, net: &Net, kit: &Kit, id: u64, name: &str) -> Result<Node> {
         let place = net.place(run).await?;
         let (node_port, client_port, http_port) = (net.port(7101)?, net.port(7201)?, net.port(7301)?);
@@ -131,7 +130,8 @@ impl Node {
         }
     }
 
-    /// Stops it as an upgrade does, and starts the other release on what it left: the earlier one, or the one under test.
+    /// Stops the node as an upgrade would, and restarts it on the same data with the earlier release or the
+    /// one under test.
     pub async fn change_release(&self, run: &RunDir, to_old: bool) -> Result<()> {
         self.signal(Signal::TERM)?;
         self.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
@@ -167,7 +167,7 @@ impl Node {
         ))
     }
 
-    /// What it remembers.
+    /// Returns the data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
     }
@@ -176,70 +176,72 @@ impl Node {
         self.dir.join("quorate.toml")
     }
 
-    /// What it printed.
+    /// Returns the path of the node's log.
     pub fn log(&self) -> PathBuf {
         self.dir.join("node.log")
     }
 
-    /// For `nodes init`.
+    /// Returns the node's argument for `nodes init`.
     pub fn member(&self) -> String {
         format!("{}={}:{}", self.id, self.place.ip, self.node_port)
     }
 
-    /// For `--endpoint`.
+    /// Returns the client address, for `--endpoint`.
     pub fn endpoint(&self) -> String {
         format!("{}:{}", self.place.ip, self.client_port)
     }
 
-    /// For browsers and load balancers, where the run has that port.
+    /// Returns the HTTP address, which is served only if the run enables HTTP.
     pub fn http_endpoint(&self) -> String {
         format!("{}:{}", self.place.ip, self.http_port)
     }
 
-    /// Where other nodes call it.
+    /// Returns the address for other nodes.
     pub fn node_endpoint(&self) -> String {
         format!("{}:{}", self.place.ip, self.node_port)
     }
 
-    /// Its dials, where the run gave it some.
+    /// Returns the controls for the node's clocks and syncs.
     pub fn dials(&self) -> Result<&Dials> {
-        self.dials.as_ref().with_context(|| format!("node {} has no dials", self.id))
+        self.dials
+            .as_ref()
+            .with_context(|| format!("node {} was started without the preload library", self.id))
     }
 
-    /// The process, when it was started.
+    /// Returns the most recently started process.
     pub fn process(&self) -> Option<Arc<Proc>> {
         self.slot().clone()
     }
 
-    /// Whether it runs.
+    /// Returns whether the process exists.
     pub fn is_running(&self) -> bool {
         self.process().is_some_and(|p| !p.ended())
     }
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        self.process().with_context(|| format!("node {} does not run", self.id))?.signal(signal)
+        self.process().with_context(|| format!("node {} is not running", self.id))?.signal(signal)
     }
 
-    /// SIGKILL, seen done.
+    /// Sends SIGKILL and waits until the process has exited.
     pub async fn kill(&self) -> Result<()> {
-        let process = self.process().with_context(|| format!("node {} does not run", self.id))?;
+        let process = self.process().with_context(|| format!("node {} is not running", self.id))?;
         process.kill()?;
         process.wait_end(Duration::from_secs(10)).await
     }
 
-    /// Whether it runs as a member of the group; a wiped node does not, nor one that is frozen.
+    /// Returns whether the node is a running member of the group. Wiped and frozen nodes are not.
     pub fn is_member(&self) -> bool {
         let runs = |process: Arc<Proc>| !process.ended() && process.state() != Some('T');
         self.process().is_some_and(runs) && !self.outside.load(Ordering::Relaxed)
     }
 
-    /// It is no member any more. From then on nothing is asked of it.
+    /// Marks the node as no longer a member, so that the harness stops querying it.
     pub fn leave(&self) {
         self.outside.store(true, Ordering::Relaxed);
     }
 
-    /// Removes everything it remembers, as a lost disk would. From then on nothing is asked of it.
+    /// Deletes the data directory, as a lost disk would. The harness stops querying the node.
     pub fn wipe(&self) -> Result<()> {
         self.leave();
         std::fs::remove_dir_all(self.data_dir()).context("wipe the data directory")

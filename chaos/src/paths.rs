@@ -1,28 +1,29 @@
-//! Where the rig keeps things: all of it under `target/`, except the download cache and short-lived sockets.
+//! The harness's paths. Everything is under `target/`, except the download cache and short-lived sockets.
 
 use std::path::{Path, PathBuf};
 
-/// The root of the repository this rig was built from.
+/// Returns the root of the repository from which the harness was built.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("chaos/ has a parent: the workspace").to_path_buf()
 }
 
-/// Cargo's target directory.
+/// Returns Cargo's target directory.
 pub fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
-/// Unpacked servers and their initialised templates.
+/// Returns the directory of unpacked servers and their templates.
 pub fn servers() -> PathBuf {
     target().join("servers")
 }
 
-/// One directory a run: data directories, logs, the owner's pid.
+/// Returns the directory that holds each run's data, logs and pids.
 pub fn runs() -> PathBuf {
     target().join("chaos")
 }
 
-/// Downloads; outside `target/` so that `cargo clean` keeps them. `QUORATE_CACHE` names another place.
+/// Returns the download cache. It is outside `target/`, so that `cargo clean` keeps it. `QUORATE_CACHE`
+/// overrides it.
 pub fn cache() -> PathBuf {
     if let Some(dir) = std::env::var_os("QUORATE_CACHE").filter(|d| !d.is_empty()) {
         return PathBuf::from(dir);
@@ -33,7 +34,7 @@ pub fn cache() -> PathBuf {
     home.join(".cache/quorate")
 }
 
-/// The committed list of exact packages.
+/// Returns the path of the committed list of exact packages.
 pub fn lock_file() -> PathBuf {
     root().join("chaos/servers.lock")
 }

@@ -1,6 +1,5 @@
-//! Clocks and syncs of one node, apart from the machine's: a library that is loaded before libc (chaos/preload) reads from a
-//! file what the rig wants. A process that was stopped, and whose monotonic clock is held back by as long, was on a machine
-//! that was suspended.
+//! Controls one node's clocks and syncs through a file that the preloaded library (chaos/preload) reads.
+//! Stopping a process and holding its monotonic clock back by the same time simulates a suspended machine.
 
 use crate::{paths, rig_error::rig_failure};
 use anyhow::{Context, Result};
@@ -10,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Names the file to the library.
+/// Environment variable that gives the library the path of the control file.
 pub const FILE: &str = "QUORATE_CHAOS_DIALS";
-/// Names the library to the loader.
+/// Environment variable that makes the loader load the library.
 pub const PRELOAD: &str = "LD_PRELOAD";
 
 const SECOND: i64 = 1_000_000_000;
@@ -23,32 +22,32 @@ const SYNC_FAILS: u64 = 24;
 const SYNCS_MET: u64 = 32;
 const BYTES: usize = 40;
 
-/// Builds the library and puts it aside.
+/// Builds the library and copies it aside.
 pub fn make() -> Result<()> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args(["build", "--quiet", "--package", "chaos-preload"]).current_dir(paths::root());
     let status = command.status()?;
     if !status.success() {
-        return Err(rig_failure(format!("the library that is preloaded does not build ({status})")));
+        return Err(rig_failure(format!("the preload library does not build ({status})")));
     }
     let library = library();
-    std::fs::create_dir_all(library.parent().expect("it is in a folder"))?;
+    std::fs::create_dir_all(library.parent().expect("the library's path has a parent directory"))?;
     let part = library.with_extension(format!("{}.part", std::process::id()));
     std::fs::copy(paths::target().join("debug/libchaos_preload.so"), &part)?;
     Ok(std::fs::rename(&part, &library)?)
 }
 
-/// Where `make` put it.
+/// Returns the path of the library that `make` built.
 pub fn library() -> PathBuf {
     paths::runs().join("bin/libchaos_preload.so")
 }
 
-/// What one node's library reads; all as the machine has it to begin with.
+/// The control file of one node. Initially it changes nothing.
 pub struct Dials(File);
 
 impl Dials {
-    /// Before its process begins.
+    /// Creates the file, which must exist before the node starts.
     pub fn create(path: &Path) -> Result<Dials> {
         let file = File::options().read(true).write(true).create(true).truncate(true).open(path);
         let file = file.with_context(|| path.display().to_string())?;
@@ -56,27 +55,27 @@ impl Dials {
         Ok(Dials(file))
     }
 
-    /// Its wall clock is off by so many seconds.
+    /// Sets the offset of the wall clock in seconds.
     pub fn set_wall(&self, seconds: i64) -> Result<()> {
         self.write(WALL, seconds * SECOND)
     }
 
-    /// Its monotonic clock is behind by so much more.
+    /// Moves the monotonic clock further back by `by`.
     pub fn hold_back(&self, by: Duration) -> Result<()> {
         self.write(MONOTONIC, self.read(MONOTONIC)? - i64::try_from(by.as_nanos())?)
     }
 
-    /// Each sync takes so much longer.
+    /// Delays each sync by `by`.
     pub fn slow_syncs(&self, by: Duration) -> Result<()> {
         self.write(SYNC_TAKES, i64::try_from(by.as_nanos())?)
     }
 
-    /// Syncs fail with EIO from now on, or do no more.
+    /// Sets whether syncs fail with EIO.
     pub fn fail_syncs(&self, fail: bool) -> Result<()> {
         self.write(SYNC_FAILS, fail.into())
     }
 
-    /// How many syncs were slow or failed.
+    /// Returns how many syncs were delayed or failed.
     pub fn syncs_met(&self) -> Result<i64> {
         self.read(SYNCS_MET)
     }

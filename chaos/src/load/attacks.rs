@@ -1,5 +1,6 @@
-//! What clients do that are many, rude, or broken. Each attack goes on until it is dropped; who is thrown out comes back.
-//! They have threads of their own, which run when nobody else wants to: attackers have machines of their own.
+//! Load generators: clients that are numerous, misbehaving or broken. An attack runs until it is dropped, and
+//! a disconnected client reconnects. They run on separate low-priority threads, because real clients would
+//! not use the node's CPU.
 
 use super::wire::{Fate, Wire, framed};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -12,23 +13,23 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// A window that never stops anybody.
+/// The largest HTTP/2 flow-control window.
 pub const WIDE: u32 = (1 << 31) - 1;
-/// Calls of a flood, in turn.
+/// The methods that a flood calls in turn.
 const CALLS: [&str; 4] = [
     "/quorate.v1.Nodes/Status",
     "/quorate.v1.Topology/ListClusters",
     "/quorate.v1.Recovery/ListRecoveries",
     "/quorate.v1.Events/ListEvents",
 ];
-/// Who was thrown out comes back after this.
+/// Delay before a disconnected client reconnects.
 const BACK_AFTER: Duration = Duration::from_millis(20);
-/// A byte of a slow one.
+/// Interval between the bytes of a slow client.
 const BYTE_EVERY: Duration = Duration::from_secs(1);
 /// The largest message that is tried.
 const HUGE: usize = 4 << 20;
 
-/// How the calls of an attack ended.
+/// The number of calls per result.
 #[derive(Clone, Default)]
 pub struct Fates(Arc<Mutex<BTreeMap<Fate, u64>>>);
 
@@ -37,7 +38,7 @@ impl Fates {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(fate).or_default() += 1;
     }
 
-    /// All so far.
+    /// Returns the counts so far.
     pub fn all(&self) -> BTreeMap<Fate, u64> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -46,12 +47,12 @@ impl Fates {
 /// A running attack.
 #[derive(Default)]
 pub struct Attack {
-    /// How its calls ended.
+    /// The results of its calls.
     pub fates: Fates,
     tasks: JoinSet<()>,
 }
 
-/// Where the attackers run.
+/// The low-priority runtime on which attacks run.
 pub struct Elsewhere(Option<Runtime>);
 
 impl Drop for Elsewhere {
@@ -63,12 +64,13 @@ impl Drop for Elsewhere {
 }
 
 impl Elsewhere {
-    /// Its threads begin.
+    /// Starts the runtime's threads.
     pub fn begin() -> std::io::Result<Elsewhere> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .on_thread_start(|| {
-                // Linux: of this thread alone. Where it is not allowed, the attackers only take more.
+                // On Linux this affects only the calling thread. If it fails, the attacks merely use more
+                // CPU.
                 let _ = rustix::process::nice(19);
             })
             .enable_all()
@@ -76,14 +78,14 @@ impl Elsewhere {
         Ok(Elsewhere(Some(runtime)))
     }
 
-    /// To start tasks there.
+    /// Returns a handle for spawning tasks.
     pub fn handle(&self) -> Handle {
-        self.0.as_ref().expect("it ends when it is dropped").handle().clone()
+        self.0.as_ref().expect("the runtime exists until it is dropped").handle().clone()
     }
 }
 
 impl Attack {
-    /// So many clients that each do this again and again; it returns how it ended.
+    /// Spawns `count` tasks, each created by `client`.
     fn by(at: &Handle, count: usize, mut client: impl FnMut(usize, Fates) -> BoxedClient) -> Attack {
         let mut attack = Attack::default();
         for number in 0..count {
@@ -95,7 +97,7 @@ impl Attack {
 
 type BoxedClient = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Does this for ever; an end of the connection is counted, and followed by another.
+/// Repeats `once` forever, and counts each error.
 async fn again(fates: Fates, mut once: impl AsyncFnMut() -> Result<(), Fate>) {
     loop {
         if let Err(fate) = once().await {
@@ -105,8 +107,8 @@ async fn again(fates: Fates, mut once: impl AsyncFnMut() -> Result<(), Fate>) {
     }
 }
 
-/// Connections whose client asks for much and never reads: half of them let nothing be sent, half let everything be sent
-/// and leave it in the socket.
+/// Starts clients that request a lot and never read. Half of them advertise a zero window; the others leave
+/// the responses in the socket.
 pub fn never_read(at: &Handle, address: &str, connections: usize) -> Attack {
     let address = address.to_owned();
     Attack::by(at, connections, move |number, fates| {
@@ -135,7 +137,7 @@ async fn no_window(address: &str) -> Result<(), Fate> {
     Ok(())
 }
 
-/// The client's half of HTTP/2 up to its calls, spelled by hand: there is nobody who could read.
+/// Sends requests as raw HTTP/2 frames, because an HTTP/2 library would read the responses.
 async fn unread_socket(address: &str) -> Result<(), Fate> {
     let mut stream = TcpStream::connect(address).await.map_err(|_| Fate::Closed)?;
     let mut bytes = preface(WIDE);
@@ -146,14 +148,14 @@ async fn unread_socket(address: &str) -> Result<(), Fate> {
         http2_frame(&mut bytes, 0, 1, 2 * number + 1, &framed(&[]));
     }
     stream.write_all(&bytes).await.map_err(|_| Fate::Closed)?;
-    // A byte now and then shows whether it was closed; it is never read.
+    // Send a ping now and then to detect a closed connection without reading.
     while stream.write_all(&[]).await.is_ok() && !hung_up(&stream).await {
         sleep(BYTE_EVERY).await;
     }
     Ok(())
 }
 
-/// Whether the other side has closed: a ping is refused then.
+/// Returns whether the peer has closed the connection, by trying to send a ping.
 async fn hung_up(stream: &TcpStream) -> bool {
     stream.take_error().ok().flatten().is_some()
         || stream
@@ -161,7 +163,7 @@ async fn hung_up(stream: &TcpStream) -> bool {
             .is_err_and(|e| e.kind() != std::io::ErrorKind::WouldBlock)
 }
 
-/// Requests of megabytes, and such that announce gigabytes, `at_once` at a time.
+/// Starts `at_once` clients that send requests of megabytes, some of which announce gigabytes.
 pub fn oversized(at: &Handle, address: &str, at_once: usize) -> Attack {
     let address = address.to_owned();
     Attack::by(at, at_once, move |number, fates| {
@@ -181,7 +183,8 @@ pub fn oversized(at: &Handle, address: &str, at_once: usize) -> Attack {
     })
 }
 
-/// Connections that are never finished: some say nothing, some a byte each second of a TLS, HTTP/1 or HTTP/2 beginning.
+/// Starts connections that never complete a request. Some send nothing; others send one byte per second of a
+/// TLS, HTTP/1 or HTTP/2 opening.
 pub fn half_open(at: &Handle, address: &str, connections: usize) -> Attack {
     let address = address.to_owned();
     Attack::by(at, connections, move |number, fates| {
@@ -223,7 +226,8 @@ async fn drip(address: &str, kind: usize) -> std::io::Result<()> {
     }
 }
 
-/// As many short calls as go through, over so many connections with so many at once on each.
+/// Sends short calls as fast as possible over `connections` connections, with `at_once` concurrent calls on
+/// each.
 pub fn flood(at: &Handle, address: &str, connections: usize, at_once: usize) -> Attack {
     let address = address.to_owned();
     Attack::by(at, connections, move |_, fates| {
@@ -249,7 +253,7 @@ pub fn flood(at: &Handle, address: &str, connections: usize, at_once: usize) -> 
     })
 }
 
-/// Connections for one call each, and such that take back each call as they make it.
+/// Starts clients that reconnect for every call, and clients that cancel each call immediately.
 pub fn churn(at: &Handle, address: &str, at_once: usize) -> Attack {
     let address = address.to_owned();
     Attack::by(at, at_once, move |number, fates| {
@@ -268,7 +272,7 @@ pub fn churn(at: &Handle, address: &str, at_once: usize) -> Attack {
     })
 }
 
-/// The beginning of a client's side: the words, and settings with that window.
+/// Returns the client's HTTP/2 preface and settings with this window size.
 fn preface(window: u32) -> BytesMut {
     let mut bytes = BytesMut::from(&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..]);
     let mut settings = BytesMut::new();
@@ -303,28 +307,28 @@ fn http2_frame(bytes: &mut BytesMut, kind: u8, flags: u8, stream: u32, content: 
     bytes.put_slice(content);
 }
 
-/// Streams of events that are read.
+/// Event streams that are read normally.
 pub struct Watchers {
-    /// Those that have heard of each mark.
+    /// Number of streams that received each marker.
     told: Arc<Mutex<BTreeMap<String, usize>>>,
-    /// How streams ended that should not have.
+    /// The results of streams that ended unexpectedly.
     pub fates: Fates,
     tasks: JoinSet<()>,
 }
 
-/// Streams of one connection; the node allows 128.
+/// Streams per connection; the node allows 128.
 const STREAMS: usize = 125;
-/// What marks an event begins so.
+/// Prefix of the marker text in a test event.
 pub const MARK: &str = "load-mark-";
 
 impl Watchers {
-    /// Opens so many; each is answered before this returns.
+    /// Opens `count` streams and waits for the response headers of each.
     pub async fn open(address: String, count: usize) -> Result<Watchers, Fate> {
         let mut watchers = Watchers { told: Arc::default(), fates: Fates::default(), tasks: JoinSet::new() };
         for begin in (0..count).step_by(STREAMS) {
             let wire = Arc::new(Wire::connect(&address, 65_535).await?);
             for _ in begin..count.min(begin + STREAMS) {
-                // Only new ones.
+                // Request only new events.
                 let mut stream = wire.watch("/quorate.v1.Events/WatchEvents", framed(&[0x10, 0x01])).await?;
                 let (told, fates, wire) = (watchers.told.clone(), watchers.fates.clone(), wire.clone());
                 watchers.tasks.spawn(async move {
@@ -347,13 +351,13 @@ impl Watchers {
         Ok(watchers)
     }
 
-    /// How many have heard of this mark.
+    /// Returns how many streams have received this marker.
     pub fn told(&self, mark: &str) -> usize {
         self.told.lock().unwrap_or_else(PoisonError::into_inner).get(mark).copied().unwrap_or(0)
     }
 }
 
-/// The marks in an answer: each once.
+/// Returns the distinct markers in a chunk of a response.
 fn marks(part: &[u8]) -> std::collections::BTreeSet<String> {
     let text = String::from_utf8_lossy(part);
     let ends = text.split(MARK).skip(1);

@@ -1,4 +1,4 @@
-//! What is measured meanwhile: how another client is served, and what the node takes for it.
+//! Measurements during a load test: the latency of a normal client, and the node's memory and CPU use.
 
 use super::wire::{Fate, Wire, framed};
 use crate::process::Proc;
@@ -8,30 +8,28 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// A call each.
 const EVERY: Duration = Duration::from_millis(20);
-/// One who is told that the node is overloaded tries again after this.
+/// Delay before retrying a call that failed.
 const AGAIN: Duration = Duration::from_millis(20);
-/// No call may take longer, its repetitions included.
+/// Timeout of a call, including its retries.
 pub const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
-/// How often memory is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What one stretch of time saw.
+/// The measurements of one period.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
-    /// How long each answer took.
+    /// Latency of each successful call.
     pub took: Vec<Duration>,
-    /// Calls that were refused first, because too much was asked at once.
+    /// Number of attempts that were refused because the node was overloaded.
     pub refused: u64,
-    /// Calls without an answer in time, by the last fate.
+    /// The last result of each call that timed out.
     pub lost: Vec<String>,
     /// Largest resident memory, KiB.
     pub memory_kib: f64,
 }
 
 impl Seen {
-    /// The largest of the given share of the answers, milliseconds.
+    /// Returns a latency quantile in milliseconds.
     pub fn quantile(&self, share: f64) -> f64 {
         let mut took = self.took.clone();
         took.sort();
@@ -40,7 +38,7 @@ impl Seen {
     }
 }
 
-/// The other client and the look at memory. Dropping it ends both.
+/// The normal client and the memory sampler. Dropping this stops both.
 pub struct Meanwhile {
     seen: Arc<Mutex<Seen>>,
     tasks: [JoinHandle<()>; 2],
@@ -53,7 +51,7 @@ impl Drop for Meanwhile {
 }
 
 impl Meanwhile {
-    /// Begins.
+    /// Starts measuring.
     pub fn begin(address: &str, process: Arc<Proc>) -> Meanwhile {
         let seen = Arc::new(Mutex::new(Seen::default()));
         let calls = tokio::spawn(call(address.to_owned(), seen.clone()));
@@ -61,7 +59,7 @@ impl Meanwhile {
         Meanwhile { seen, tasks: [calls, looks] }
     }
 
-    /// What was seen since this was asked last.
+    /// Returns the measurements since the previous call.
     pub fn take(&self) -> Seen {
         std::mem::take(&mut *lock(&self.seen))
     }
@@ -101,7 +99,7 @@ async fn call(address: String, seen: Arc<Mutex<Seen>>) {
     }
 }
 
-/// Asks until there is an answer, as the error says.
+/// Retries the call until it succeeds.
 async fn answered(address: &str, wire: &mut Option<Wire>, seen: &Mutex<Seen>, last: &mut Fate) {
     loop {
         if wire.as_ref().is_none_or(|wire| !wire.is_open()) {
@@ -119,19 +117,19 @@ async fn answered(address: &str, wire: &mut Option<Wire>, seen: &Mutex<Seen>, la
     }
 }
 
-/// Resident memory of a process.
+/// Returns the resident memory of a process.
 pub fn memory_kib(process: &Proc) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{}/status", process.pid()))?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }
 
-/// Seconds of processor time so far: of all its threads, and of the one that serves clients.
+/// Returns the CPU seconds used so far by all threads, and by the thread that serves clients.
 pub fn cpu_s(process: &Proc) -> Result<(f64, f64)> {
     let (mut all, mut of_clients) = (0.0, 0.0);
     for thread in std::fs::read_dir(format!("/proc/{}/task", process.pid()))? {
         let thread = thread?.path();
-        // One that has ended meanwhile used nothing worth counting.
+        // A thread that has exited meanwhile is ignored.
         let text = |file: &str| std::fs::read_to_string(thread.join(file)).unwrap_or_default();
         let nanoseconds: f64 =
             text("schedstat").split_whitespace().next().and_then(|n| n.parse().ok()).unwrap_or(0.0);

@@ -1,4 +1,4 @@
-//! gRPC as bytes over HTTP/2: what an honest client needs, and what a rude one does.
+//! A minimal gRPC client over HTTP/2 that can behave well or misbehave.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::{
@@ -9,7 +9,7 @@ use http::{HeaderMap, Request};
 use std::fmt;
 use tokio::{net::TcpStream, task::JoinHandle};
 
-/// How a call ended.
+/// The result of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
     /// With a gRPC code; 0 is success.
@@ -44,9 +44,9 @@ const CODES: [&str; 17] = [
 impl Fate {
     /// Success.
     pub const OK: Self = Self::Code(0);
-    /// Too much is asked at once.
+    /// The node is overloaded.
     pub const OVERLOADED: Self = Self::Code(8);
-    /// Longer than a request may be.
+    /// The request exceeds the size limit.
     pub const TOO_LONG: Self = Self::Code(11);
 
     fn of(headers: &HeaderMap) -> Option<Self> {
@@ -57,7 +57,7 @@ impl Fate {
 impl fmt::Display for Fate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Code(code) => f.write_str(CODES.get(usize::from(*code)).unwrap_or(&"a code that is none")),
+            Self::Code(code) => f.write_str(CODES.get(usize::from(*code)).unwrap_or(&"unknown gRPC code")),
             Self::Reset => f.write_str("reset"),
             Self::Closed => f.write_str("closed"),
         }
@@ -89,7 +89,7 @@ impl Drop for Wire {
 }
 
 impl Wire {
-    /// One that lets the other side send `window` bytes ahead in each stream.
+    /// Connects with a flow-control window of `window` bytes per stream.
     pub async fn connect(address: &str, window: u32) -> Result<Wire, Fate> {
         let stream = TcpStream::connect(address).await.map_err(|_| Fate::Closed)?;
         let mut builder = Builder::new();
@@ -101,19 +101,19 @@ impl Wire {
         Ok(Wire { send, address: address.to_owned(), drive: Some(drive) })
     }
 
-    /// Whether it still runs.
+    /// Returns whether the connection is still open.
     pub fn is_open(&self) -> bool {
         self.drive.as_ref().is_some_and(|drive| !drive.is_finished())
     }
 
-    /// Waits for its end.
+    /// Waits until the connection closes.
     pub async fn ended(&mut self) {
         if let Some(drive) = self.drive.take() {
             let _ = drive.await;
         }
     }
 
-    /// Begins a call with this body; what comes is up to the caller.
+    /// Sends a request and returns the future of its response.
     pub async fn begin(&self, path: &str, body: Bytes) -> Result<h2::client::ResponseFuture, Fate> {
         let mut send = self.send.clone().ready().await?;
         let request = Request::post(format!("http://{}{path}", self.address))
@@ -126,7 +126,7 @@ impl Wire {
         Ok(answer)
     }
 
-    /// Begins a call and takes it back at once.
+    /// Starts a call and cancels it immediately.
     pub async fn take_back(&self, path: &str) -> Result<(), Fate> {
         let mut send = self.send.clone().ready().await?;
         let request =
@@ -136,7 +136,7 @@ impl Wire {
         Ok(())
     }
 
-    /// A stream of answers.
+    /// Starts a call and returns its response stream.
     pub async fn watch(&self, path: &str, body: Bytes) -> Result<RecvStream, Fate> {
         let answer = self.begin(path, body).await?.await?;
         match Fate::of(answer.headers()) {
@@ -145,7 +145,7 @@ impl Wire {
         }
     }
 
-    /// A call to its end; the answer is read and thrown away.
+    /// Makes a call, and reads and discards the whole response.
     pub async fn call(&self, path: &str, body: Bytes) -> Fate {
         match self.watch(path, body).await {
             Ok(stream) => whole(stream).await,
@@ -169,7 +169,7 @@ async fn whole(mut stream: RecvStream) -> Fate {
     }
 }
 
-/// A message with its prefix.
+/// Prepends the gRPC length prefix to a message.
 pub fn framed(message: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(5 + message.len());
     bytes.put_u8(0);

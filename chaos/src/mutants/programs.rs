@@ -1,4 +1,5 @@
-//! The programs that catch: the simulation and the test targets, built once with all mistakes in them.
+//! The programs that detect mutants: the simulation and the test targets, built once with all mutants
+//! compiled in.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,21 +14,20 @@ use serde::Deserialize;
 
 use crate::{paths, rig_error::rig_failure, targets};
 
-/// Names the mistake to a program (`src/mistake.rs`).
+/// Environment variable that selects the mutant (`src/mutant.rs`).
 const VARIABLE: &str = "QUORATE_MISTAKE";
 /// The simulation.
 const SIM: &str = "sim";
-/// The longest that one program may take; a mistake may make it go on for ever.
+/// Timeout of one program, because a mutant may make it run forever.
 const LIMIT: Duration = Duration::from_secs(45 * 60);
 
-/// A planted mistake, as the program tells it.
+/// A mutant, as the simulation lists it.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Planted {
-    /// What it is called.
     pub name: String,
-    /// Which promise it breaks.
+    /// The promise that it breaks.
     pub promise: String,
-    /// What is wrong.
+    /// Description of the bug.
     pub wrong: String,
 }
 
@@ -40,24 +40,23 @@ struct List {
 /// A check that failed.
 #[derive(Debug, Clone)]
 pub struct Broken {
-    /// Its name.
     pub check: String,
-    /// Seeds played until then, that one included.
+    /// Number of seeds run, up to and including the failing one.
     pub seeds: u64,
     /// Simulated minutes until then.
     pub minutes: u64,
 }
 
-/// What the simulation said.
+/// The result of running the simulation.
 #[derive(Debug, Clone)]
 pub struct Hunted {
-    /// Seeds played.
+    /// Number of seeds run.
     pub seeds: u64,
     /// Simulated minutes.
     pub minutes: u64,
     /// Checks that failed.
     pub broken: Vec<Broken>,
-    /// All checks there are.
+    /// Names of all checks.
     pub checks: Vec<String>,
 }
 
@@ -77,7 +76,7 @@ struct ToldBroken {
     what: String,
 }
 
-/// All of them, by target.
+/// The executables, by target name.
 pub struct Programs(BTreeMap<String, PathBuf>);
 
 impl Programs {
@@ -87,63 +86,64 @@ impl Programs {
         targets::build(if dev { "dev" } else { "sim" }, Some("planted-mistakes"), &wanted).map(Self)
     }
 
-    /// The mistakes that were built in.
+    /// Returns the mutants that are compiled in.
     pub fn planted(&self) -> Result<BTreeMap<String, Planted>> {
-        let said = self.command(SIM, None).arg("--mistakes").output()?;
-        let list: List = serde_json::from_slice(&said.stdout).context("the list of planted mistakes")?;
+        let output = self.command(SIM, None).arg("--mistakes").output()?;
+        let list: List = serde_json::from_slice(&output.stdout).context("parsing the list of mutants")?;
         match list.compiled_in {
             true => Ok(list.mistakes.into_iter().map(|one| (one.name.clone(), one)).collect()),
-            false => Err(rig_failure("this build holds no mistakes")),
+            false => Err(rig_failure("this build contains no mutants")),
         }
     }
 
-    /// The program's own words about a name it does not know.
+    /// Returns the simulation's error message for an unknown mutant name.
     pub fn refusal_of(&self, name: &str) -> Result<String> {
-        let said = self.command(SIM, Some(name)).arg("--mistakes").output()?;
-        Ok(String::from_utf8_lossy(&said.stderr).trim().to_owned())
+        let output = self.command(SIM, Some(name)).arg("--mistakes").output()?;
+        Ok(String::from_utf8_lossy(&output.stderr).trim().to_owned())
     }
 
-    /// The checks of the simulation.
+    /// Returns the names of the simulation's checks.
     pub fn checks(&self) -> Result<Vec<String>> {
         Ok(self.hunt(None, 1, 1, true)?.checks)
     }
 
-    /// Plays seeds from 1 on, until a check fails, or `all` of them.
-    pub fn hunt(&self, mistake: Option<&str>, seeds: u64, jobs: usize, all: bool) -> Result<Hunted> {
-        let mut command = self.command(SIM, mistake);
+    /// Runs seeds from 1 until a check fails, or all `seeds` if `all` is set.
+    pub fn hunt(&self, mutant: Option<&str>, seeds: u64, jobs: usize, all: bool) -> Result<Hunted> {
+        let mut command = self.command(SIM, mutant);
         command.args(["--hunt", "--seeds", &format!("1..{}", seeds + 1), "--jobs", &jobs.to_string()]);
         command.args(all.then_some("--all"));
-        let (passed, said) = run(command, mistake.unwrap_or("none"))?;
-        let last = said.lines().last().filter(|_| passed);
-        let told: Option<Told> = last.and_then(|line| serde_json::from_str(line).ok());
-        let mut told =
-            told.ok_or_else(|| rig_failure(format!("the simulation broke off: {}", end(&said))))?;
-        // A panic, or a process that ended, is nobody's finding.
+        let (passed, output) = run(command, mutant.unwrap_or("none"))?;
+        let last = output.lines().last().filter(|_| passed);
+        let report: Option<Told> = last.and_then(|line| serde_json::from_str(line).ok());
+        let mut report =
+            report.ok_or_else(|| rig_failure(format!("the simulation aborted: {}", end(&output))))?;
+        // A panic or a crashed process does not count as a failed check.
         let nameless: Vec<String> =
-            told.broken.keys().filter(|name| !told.checks.contains(name)).cloned().collect();
-        let nameless: Vec<ToldBroken> = nameless.iter().filter_map(|name| told.broken.remove(name)).collect();
-        if let (Some(first), true) = (nameless.first(), told.broken.is_empty()) {
-            let what = format!("seed {} breaks off, and no check fails: {}", first.seed, first.what);
-            return Err(rig_failure(format!("{}: {what}", mistake.unwrap_or("without a mistake"))));
+            report.broken.keys().filter(|name| !report.checks.contains(name)).cloned().collect();
+        let nameless: Vec<ToldBroken> =
+            nameless.iter().filter_map(|name| report.broken.remove(name)).collect();
+        if let (Some(first), true) = (nameless.first(), report.broken.is_empty()) {
+            let what = format!("seed {} aborts without failing a check: {}", first.seed, first.what);
+            return Err(rig_failure(format!("{}: {what}", mutant.unwrap_or("baseline"))));
         }
-        let broken = told.broken.into_iter().map(|(check, one)| {
+        let broken = report.broken.into_iter().map(|(check, one)| {
             println!("    {check}: seed {}: {}", one.seed, one.what);
             Broken { check, seeds: one.seeds, minutes: one.minutes }
         });
         let broken = broken.collect();
-        Ok(Hunted { seeds: told.seeds, minutes: told.minutes, broken, checks: told.checks })
+        Ok(Hunted { seeds: report.seeds, minutes: report.minutes, broken, checks: report.checks })
     }
 
-    /// Runs one test; whether it passed. That it ran at all is seen in its own words.
-    pub fn test(&self, mistake: Option<&str>, target: &str, name: &str) -> Result<bool> {
-        let mut command = self.command(target, mistake);
+    /// Runs one test and returns whether it passed. Its output must show that it actually ran.
+    pub fn test(&self, mutant: Option<&str>, target: &str, name: &str) -> Result<bool> {
+        let mut command = self.command(target, mutant);
         command.args(["--exact", name, "--test-threads", "1"]);
-        let (passed, said) = run(command, mistake.unwrap_or("none"))?;
-        let ended = |how: &str| said.lines().any(|line| line.ends_with(how) && line.contains(name));
+        let (passed, output) = run(command, mutant.unwrap_or("none"))?;
+        let ended = |how: &str| output.lines().any(|line| line.ends_with(how) && line.contains(name));
         match (passed, ended("... ok"), ended("... FAILED")) {
             (true, true, false) => Ok(true),
             (false, _, true) => Ok(false),
-            _ => Err(rig_failure(format!("test {name} of {target} was not run to its end: {}", end(&said)))),
+            _ => Err(rig_failure(format!("test {name} of {target} did not finish: {}", end(&output)))),
         }
     }
 
@@ -155,7 +155,7 @@ impl Programs {
     }
 }
 
-/// Runs it; whether it succeeded, and all that it said, which is also kept beside the other runs.
+/// Runs a command and returns whether it succeeded, and its output, which is also saved as a log.
 fn run(mut command: Command, name: &str) -> Result<(bool, String)> {
     let folder = paths::runs().join("mutants");
     std::fs::create_dir_all(&folder)?;
@@ -170,16 +170,16 @@ fn run(mut command: Command, name: &str) -> Result<(bool, String)> {
         if began.elapsed() > LIMIT {
             child.kill()?;
             child.wait()?;
-            return Err(rig_failure(format!("{name}: no end within {} min", LIMIT.as_secs() / 60)));
+            return Err(rig_failure(format!("{name}: did not finish within {} min", LIMIT.as_secs() / 60)));
         }
         std::thread::sleep(Duration::from_millis(20));
     };
-    let said = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
-    Ok((status.success(), said))
+    let output = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
+    Ok((status.success(), output))
 }
 
-/// The end of what a program said.
-fn end(said: &str) -> String {
-    let lines: Vec<&str> = said.lines().collect();
+/// Returns the last five lines of a program's output.
+fn end(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().collect();
     lines[lines.len().saturating_sub(5)..].join(" / ")
 }

@@ -1,4 +1,4 @@
-//! What became of the mistakes, as a line for the terminal and as Markdown.
+//! Formats the results of the mutants for the terminal and as Markdown.
 
 use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf};
 
@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::{Catch, Tried};
 use crate::paths;
 
-/// One mistake, for the terminal.
+/// Returns the terminal line for one mutant.
 pub fn line(tried: &Tried) -> String {
     let ends: Vec<String> = tried
         .ends
@@ -23,16 +23,16 @@ pub fn line(tried: &Tried) -> String {
     format!("{} ({}): {}", tried.planted.name, tried.planted.promise, ends.join("; "))
 }
 
-/// Writes the tables; returns where they are. `all_checks`: every check that fails was looked for.
+/// Writes the tables and returns their path. `all_checks` adds the table of mutants per check.
 pub fn write(tried: &[Tried], checks: &[String], all_checks: bool) -> Result<PathBuf> {
     let mut text = String::from(
-        "| mistake | breaks | what is wrong | caught by | seeds | simulated minutes |\n|---|---|---|---|---|---|\n",
+        "| mutant | breaks | injected bug | caught by | seeds | simulated minutes |\n|---|---|---|---|---|---|\n",
     );
     for one in tried {
         let planted = &one.planted;
         let row = |get: &dyn Fn(&Catch) -> String| {
-            let told = one.ends.iter().map(|end| end.as_ref().map_or_else(|why| format!("NOT: {why}"), get));
-            told.filter(|text| !text.is_empty()).collect::<Vec<_>>().join("; ")
+            let cells = one.ends.iter().map(|end| end.as_ref().map_or_else(|why| format!("NOT: {why}"), get));
+            cells.filter(|text| !text.is_empty()).collect::<Vec<_>>().join("; ")
         };
         let (by, seeds, minutes) = (
             row(&|catch| catch.by.clone()),
@@ -53,7 +53,7 @@ pub fn write(tried: &[Tried], checks: &[String], all_checks: bool) -> Result<Pat
     Ok(file)
 }
 
-/// By check: which mistakes make it fail, the quickest first.
+/// Returns a table of the mutants that make each check fail, quickest first.
 fn of_checks(tried: &[Tried], checks: &[String]) -> String {
     let mut failed: BTreeMap<&str, Vec<(u64, &str)>> = BTreeMap::new();
     for one in tried {
@@ -61,7 +61,7 @@ fn of_checks(tried: &[Tried], checks: &[String]) -> String {
             failed.entry(check).or_default().push((*seeds, &one.planted.name));
         }
     }
-    let mut text = String::from("\n| check | seen to fail under |\n|---|---|\n");
+    let mut text = String::from("\n| check | fails with these mutants (seeds needed) |\n|---|---|\n");
     for check in checks {
         let mut by = failed.remove(check.as_str()).unwrap_or_default();
         by.sort_unstable();

@@ -1,5 +1,5 @@
-//! Packet filters inside one place's namespace. Dropped packets are dropped silently, and counted: a filter that
-//! counted nothing was not a fault.
+//! Packet filters inside a host's namespace. Packets are dropped silently and counted, because a filter that
+//! dropped nothing did not inject a fault.
 
 use super::Place;
 use crate::{install, rig_error::rig_failure, wait};
@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What is used is used all the time: probes, heartbeats, writes.
+/// Timeout for a filter to drop a packet. Any link in use constantly carries probes, heartbeats or writes.
 const HIT_WITHIN: Duration = Duration::from_secs(10);
 
 /// An installed filter; `heal` removes it.
@@ -19,38 +19,37 @@ pub struct Cut {
     table: String,
 }
 
-/// Filters may lie beside each other in one namespace.
+/// Counter for unique table names, because one namespace can have several filters.
 static TABLES: AtomicU64 = AtomicU64::new(1);
 
 impl Cut {
-    /// Drops everything that enters or leaves, loopback apart.
+    /// Drops all incoming and outgoing packets, except on loopback.
     pub fn off(place: &Place) -> Result<Cut> {
         Cut::install(place, "iif != \"lo\" counter drop", "oif != \"lo\" counter drop")
     }
 
-    /// Drops what passes between this place and the given addresses.
+    /// Drops packets between this host and the given addresses.
     pub fn between(place: &Place, others: &[IpAddr]) -> Result<Cut> {
         let set = set(others);
         Cut::install(place, &format!("ip saddr {set} counter drop"), &format!("ip daddr {set} counter drop"))
     }
 
-    /// Drops what this place sends to the given addresses; what they send arrives.
+    /// Drops packets from this host to the given addresses, but not the other way.
     pub fn to(place: &Place, others: &[IpAddr]) -> Result<Cut> {
         Cut::install(place, "", &format!("ip daddr {} counter drop", set(others)))
     }
 
-    /// Drops what the given addresses send to this place; what it sends leaves.
+    /// Drops packets from the given addresses to this host, but not the other way.
     pub fn from(place: &Place, others: &[IpAddr]) -> Result<Cut> {
         Cut::install(place, &format!("ip saddr {} counter drop", set(others)), "")
     }
 
-    /// Drops so many of a hundred packets that enter, drawn by the kernel.
+    /// Drops a random `percent` of incoming packets.
     pub fn lossy(place: &Place, percent: u32) -> Result<Cut> {
         Cut::install(place, &format!("iif != \"lo\" numgen random mod 100 < {percent} counter drop"), "")
     }
 
-    /// Drops what is longer than so many bytes and passes between this place and the given addresses: a black hole for
-    /// big packets.
+    /// Drops packets longer than `bytes` between this host and the given addresses, like an MTU black hole.
     pub fn longer_than(place: &Place, others: &[IpAddr], bytes: u32) -> Result<Cut> {
         let set = set(others);
         Cut::install(
@@ -73,7 +72,7 @@ impl Cut {
         Ok(Cut { namespace, table })
     }
 
-    /// Waits until the filter has dropped at least one packet; one that dropped none was no fault.
+    /// Waits until the filter has dropped a packet, which proves that the fault is in effect.
     pub async fn wait_hit(&self) -> Result<()> {
         wait::until("the filter to drop a packet", HIT_WITHIN, async || {
             self.dropped().ok().filter(|n| *n > 0).map(|_| ())
@@ -82,7 +81,7 @@ impl Cut {
         .map_err(|error| rig_failure(format!("{error:#}")))
     }
 
-    /// Packets dropped so far.
+    /// Returns the number of packets dropped so far.
     pub fn dropped(&self) -> Result<u64> {
         let text = nft(self.namespace, &format!("list table inet {}\n", self.table))?;
         let counts =
@@ -96,7 +95,7 @@ impl Cut {
     }
 }
 
-/// Removes several.
+/// Removes several filters.
 pub fn heal(cuts: Vec<Cut>) -> Result<()> {
     cuts.into_iter().try_for_each(Cut::heal)
 }

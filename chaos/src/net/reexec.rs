@@ -1,4 +1,4 @@
-//! Getting namespaces of our own, for the network and for mounts: the rig execs itself again under `unshare`.
+//! Re-executes the harness under `unshare`, to get private network and mount namespaces.
 
 use crate::rig_error::RigError;
 use anyhow::Result;
@@ -7,13 +7,13 @@ use std::process::{Command, Stdio};
 
 const INSIDE: &str = "QUORATE_CHAOS_NAMESPACE";
 
-/// True once this process runs in namespaces of its own.
+/// Returns whether this process runs in its own namespaces.
 pub fn is_inside() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Replaces this process by itself in new namespaces: as an unprivileged user's first, else as root.
-/// Returns only with the reason why neither works.
+/// Re-executes this process in new namespaces, first trying as an unprivileged user and then as root. Returns
+/// only if neither works.
 pub fn enter() -> Result<std::convert::Infallible> {
     for flags in
         [["--user", "--map-root-user", "--net", "--mount"].as_slice(), ["--net", "--mount"].as_slice()]
