@@ -44,7 +44,7 @@ fn each_commented_key_of_the_sample_exists() {
                     "`replication.tls_cert` is missing",
                     "`listen.http_names` is given",
                     "`rights.admins` is empty",
-                    "`rights.users_file` names users",
+                    "`rights.users_file` is set, but no roles",
                     "`rights.proxies` is empty",
                     "`rights.proxy_header` is missing",
                 ];

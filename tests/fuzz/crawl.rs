@@ -85,9 +85,9 @@ async fn discovery_rejects_loops_duplicates_and_oversized_topologies() {
         ),
     ]);
     assert!(matches!(crawl(Fleet(twins)).await, Err(DiscoverError::Duplicate { .. })));
-    let honest =
+    let healthy =
         BTreeMap::from([(at(1), replica_of(1, None, &[2, 2, 9])), (at(2), replica_of(2, Some(1), &[]))]);
-    assert_eq!(crawl(Fleet(honest)).await, Ok(2), "an unreachable replica is left out");
+    assert_eq!(crawl(Fleet(healthy)).await, Ok(2), "an unreachable replica is left out");
 }
 
 /// Feeds contradictory probe results to a `Watch` and checks what it records.

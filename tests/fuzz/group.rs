@@ -138,7 +138,7 @@ impl Group {
             .add_service(one.grpc_service())
             .add_service(PeerServer::with_interceptor(api, one.gate()));
         tokio::spawn(router.serve_with_incoming(TcpIncoming::from(at_one)));
-        let liar = Arc::new(Liar {
+        let peer = Arc::new(Liar {
             three: three.incarnation().to_owned(),
             two: two.incarnation().to_owned(),
             rounds: AtomicU64::new(0),
@@ -146,7 +146,7 @@ impl Group {
         });
         let router = tonic::transport::Server::builder()
             .add_service(two.grpc_service())
-            .add_service(PeerServer::from_arc(liar.clone()));
+            .add_service(PeerServer::from_arc(peer.clone()));
         tokio::spawn(router.serve_with_incoming(TcpIncoming::from(at_two)));
         let router = tonic::transport::Server::builder().add_service(three.grpc_service());
         let serving = tokio::spawn(router.serve_with_incoming(TcpIncoming::from(at_three)));
@@ -160,7 +160,7 @@ impl Group {
         eventually("node 1 leads", || one.leadership().borrow().is_leader.then_some(())).await;
         serving.abort();
         three.shutdown().await;
-        let group = Self { one, two, actors, liar, _folder: folder };
+        let group = Self { one, two, actors, liar: peer, _folder: folder };
         group.adopt().await;
         group
     }

@@ -209,10 +209,10 @@ fn corrupt_peer_calls_succeed_or_fail_with_a_known_status() {
     );
     let step = encode(&step);
     let change = encode(&Change::SetAlias { cluster: ClusterId("c1".into()), alias: Some("orders".into()) });
-    proptest!(cases(120), |(call in 0..7_usize, a in odd_number(), b in odd_number(), text in odd_text(), spoils in spoils())| {
+    proptest!(cases(120), |(call in 0..7_usize, a in odd_number(), b in odd_number(), text in odd_text(), corruptions in spoils())| {
         let corrupted = |valid: &[u8]| {
             let mut bytes = valid.to_vec();
-            spoils.iter().for_each(|spoil| spoil.apply(&mut bytes));
+            corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
             bytes
         };
         let status = runtime.block_on(async {

@@ -69,11 +69,11 @@ proptest! {
     #![proptest_config(cases(150))]
 
     #[test]
-    fn a_corrupt_command_is_rejected_or_applies_without_panic(draws in draws(), which in any::<usize>(), spoils in spoils()) {
+    fn a_corrupt_command_is_rejected_or_applies_without_panic(draws in draws(), which in any::<usize>(), corruptions in spoils()) {
         let log = log(&draws);
         let (mut state, index, command, later) = met(&log, which);
         let mut bytes = rmp_serde::to_vec_named(&command).unwrap();
-        spoils.iter().for_each(|spoil| spoil.apply(&mut bytes));
+        corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
         if let Ok(command) = rmp_serde::from_slice::<Command>(&bytes) {
             state.apply(index, &command);
             live_on(state, index + 1, later);
@@ -81,31 +81,31 @@ proptest! {
     }
 
     #[test]
-    fn extreme_values_in_a_command_cause_no_panic(draws in draws(), which in any::<usize>(), odds in odds()) {
+    fn extreme_values_in_a_command_cause_no_panic(draws in draws(), which in any::<usize>(), mutations in odds()) {
         let log = log(&draws);
         let (mut state, index, command, later) = met(&log, which);
-        if let Some(command) = changed(&command, &odds) {
+        if let Some(command) = changed(&command, &mutations) {
             state.apply(index, &command);
             live_on(state, index + 1, later);
         }
     }
 
     #[test]
-    fn a_corrupt_state_is_rejected_or_works_without_panic(draws in draws(), which in any::<usize>(), spoils in spoils()) {
+    fn a_corrupt_state_is_rejected_or_works_without_panic(draws in draws(), which in any::<usize>(), corruptions in spoils()) {
         let log = log(&draws);
         let (state, index, _, later) = met(&log, which);
         let mut bytes = rmp_serde::to_vec_named(&state).unwrap();
-        spoils.iter().for_each(|spoil| spoil.apply(&mut bytes));
+        corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
         if let Ok(state) = rmp_serde::from_slice::<State>(&bytes) {
             live_on(state, index, later);
         }
     }
 
     #[test]
-    fn extreme_values_in_a_state_cause_no_panic(draws in draws(), which in any::<usize>(), odds in odds()) {
+    fn extreme_values_in_a_state_cause_no_panic(draws in draws(), which in any::<usize>(), mutations in odds()) {
         let log = log(&draws);
         let (state, index, _, later) = met(&log, which);
-        if let Some(state) = changed(&state, &odds) {
+        if let Some(state) = changed(&state, &mutations) {
             live_on(state, index, later);
         }
     }

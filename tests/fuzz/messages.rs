@@ -31,23 +31,23 @@ use crate::{
 /// Corrupts a payload and gives it extreme values. Whatever still decodes must survive another round trip.
 fn payload<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
     value: &T,
-    spoils: &[Spoil],
-    odds: &[Odd],
+    corruptions: &[Spoil],
+    mutations: &[Odd],
 ) {
     let mut bytes = encode(value);
-    spoils.iter().for_each(|spoil| spoil.apply(&mut bytes));
+    corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
     if let Ok(read) = decode::<T>(&bytes) {
         assert_eq!(decode::<T>(&encode(&read)).as_ref(), Ok(&read));
     }
-    if let Some(value) = changed(value, odds) {
+    if let Some(value) = changed(value, mutations) {
         assert_eq!(decode::<T>(&encode(&value)).as_ref(), Ok(&value));
     }
 }
 
 /// Corrupts a Protobuf message. If it still decodes, it must survive another round trip.
-fn message<M: Message + Default + PartialEq + std::fmt::Debug>(valid: &M, spoils: &[Spoil]) {
+fn message<M: Message + Default + PartialEq + std::fmt::Debug>(valid: &M, corruptions: &[Spoil]) {
     let mut bytes = valid.encode_to_vec();
-    spoils.iter().for_each(|spoil| spoil.apply(&mut bytes));
+    corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
     if let Ok(read) = M::decode(&bytes[..]) {
         assert_eq!(M::decode(&read.encode_to_vec()[..]).as_ref(), Ok(&read));
     }
@@ -75,55 +75,55 @@ proptest! {
 
     #[test]
     fn corrupt_payloads_are_rejected_or_round_trip(
-        draws in prop::collection::vec(any::<Draw>(), 1..40), spoils in spoils(), odds in odds(), text in odd_text(),
+        draws in prop::collection::vec(any::<Draw>(), 1..40), corruptions in spoils(), mutations in odds(), text in odd_text(),
     ) {
         for verdict in verdicts(&draws) {
-            payload(&verdict, &spoils, &odds);
+            payload(&verdict, &corruptions, &mutations);
         }
         for entry in log(&draws) {
             if let Entry::Command(command) = entry {
-                payload(&command.change, &spoils, &odds);
+                payload(&command.change, &corruptions, &mutations);
             }
         }
-        payload(&step(), &spoils, &odds);
+        payload(&step(), &corruptions, &mutations);
         let report = StepReport { note: text.clone(), killed: 3, ..StepReport::default() };
         for end in [StepEnd::Done(report), StepEnd::Refused { why: text.clone() }, StepEnd::Unknown { why: text.clone() }] {
-            payload(&end, &spoils, &odds);
+            payload(&end, &corruptions, &mutations);
         }
         let refused = Refusal::Maintenance { by: text.clone(), why: text.clone(), left_s: u64::MAX };
         for outcome in [Outcome::None, Outcome::Done { id: 7, acknowledged: vec![1] }, Outcome::Refused(refused)] {
-            payload(&outcome, &spoils, &odds);
+            payload(&outcome, &corruptions, &mutations);
         }
         let marks = BTreeMap::from([(ServerId(text), GtidSet::parse(Flavor::MariaDb, "0-1-5,1-2-7").unwrap())]);
-        payload(&marks, &spoils, &odds);
+        payload(&marks, &corruptions, &mutations);
     }
 
     #[test]
     fn corrupt_messages_are_rejected_or_round_trip(
-        a in odd_number(), b in odd_number(), text in odd_text(), bytes in prop::collection::vec(any::<u8>(), 0..60), spoils in spoils(),
+        a in odd_number(), b in odd_number(), text in odd_text(), bytes in prop::collection::vec(any::<u8>(), 0..60), corruptions in spoils(),
     ) {
         let (t, p) = (|| text.clone(), || bytes.clone());
-        message(&node::HelloRequest { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, with_state: a & 1 == 1 }, &spoils);
-        message(&node::HelloResponse { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, state_hash: t(), state_index: a }, &spoils);
-        message(&node::UrgentRequest { cluster: t(), subject: t(), epoch: b, bound_ms: a }, &spoils);
-        message(&node::UrgentResponse { verdict_bytes: p() }, &spoils);
-        message(&node::DelegateRequest { recovery: a, term: b, step_bytes: p(), expires_in_ms: a, order: a, log_index: b, epoch: a, deadline_ms: b }, &spoils);
-        message(&node::DelegateResponse { end_bytes: p() }, &spoils);
-        message(&node::ConfirmRequest { order: a, log_index: b }, &spoils);
-        message(&node::ConfirmResponse { read_index: a }, &spoils);
-        message(&node::MarksRequest { cluster: t() }, &spoils);
-        message(&node::MarksResponse { marks_bytes: p() }, &spoils);
-        message(&node::SubmitRequest { change_bytes: p(), by: t(), request_id: t() }, &spoils);
-        message(&node::SubmitResponse { index: a, outcome_bytes: p() }, &spoils);
+        message(&node::HelloRequest { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, with_state: a & 1 == 1 }, &corruptions);
+        message(&node::HelloResponse { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, state_hash: t(), state_index: a }, &corruptions);
+        message(&node::UrgentRequest { cluster: t(), subject: t(), epoch: b, bound_ms: a }, &corruptions);
+        message(&node::UrgentResponse { verdict_bytes: p() }, &corruptions);
+        message(&node::DelegateRequest { recovery: a, term: b, step_bytes: p(), expires_in_ms: a, order: a, log_index: b, epoch: a, deadline_ms: b }, &corruptions);
+        message(&node::DelegateResponse { end_bytes: p() }, &corruptions);
+        message(&node::ConfirmRequest { order: a, log_index: b }, &corruptions);
+        message(&node::ConfirmResponse { read_index: a }, &corruptions);
+        message(&node::MarksRequest { cluster: t() }, &corruptions);
+        message(&node::MarksResponse { marks_bytes: p() }, &corruptions);
+        message(&node::SubmitRequest { change_bytes: p(), by: t(), request_id: t() }, &corruptions);
+        message(&node::SubmitResponse { index: a, outcome_bytes: p() }, &corruptions);
         let stamp = Some(node::Stamp { term: a, at_ms: b });
-        message(&node::ReportResponse { stamp }, &spoils);
+        message(&node::ReportResponse { stamp }, &corruptions);
         let report = node::Report { verdict_bytes: p(), stamp, since_ms: b.cast_signed() };
-        message(&node::ReportRequest { reports: vec![report; 3], applied: a }, &spoils);
-        message(&raft::Frame { body: p() }, &spoils);
-        message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Head(p())) }, &spoils);
-        message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Data(p())) }, &spoils);
-        message(&raft::ReadIndexResponse { index: a }, &spoils);
-        message(&raft::IdentifyRequest { group: t() }, &spoils);
-        message(&raft::IdentifyResponse { node_id: a, group: t(), incarnation: t(), version: t(), ..Default::default() }, &spoils);
+        message(&node::ReportRequest { reports: vec![report; 3], applied: a }, &corruptions);
+        message(&raft::Frame { body: p() }, &corruptions);
+        message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Head(p())) }, &corruptions);
+        message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Data(p())) }, &corruptions);
+        message(&raft::ReadIndexResponse { index: a }, &corruptions);
+        message(&raft::IdentifyRequest { group: t() }, &corruptions);
+        message(&raft::IdentifyResponse { node_id: a, group: t(), incarnation: t(), version: t(), ..Default::default() }, &corruptions);
     }
 }

@@ -189,8 +189,8 @@ impl Connection {
         self.sent += 1;
         match self.script.what.clone() {
             Some(fault) if index == self.script.from => self.misbehave(fault, payload).await,
-            Some(What::Spoilt(spoils)) if index > self.script.from && index.is_multiple_of(3) => {
-                self.misbehave(What::Spoilt(spoils), payload).await
+            Some(What::Spoilt(corruptions)) if index > self.script.from && index.is_multiple_of(3) => {
+                self.misbehave(What::Spoilt(corruptions), payload).await
             }
             _ => self.packet(&payload).await,
         }
@@ -199,8 +199,8 @@ impl Connection {
     async fn misbehave(&mut self, fault: What, mut payload: Vec<u8>) -> Done {
         let close = || std::io::Error::other("closed by the script");
         match fault {
-            What::Spoilt(spoils) => {
-                spoils.iter().for_each(|spoil| spoil.apply(&mut payload));
+            What::Spoilt(corruptions) => {
+                corruptions.iter().for_each(|corruption| corruption.apply(&mut payload));
                 self.packet(&payload).await
             }
             What::Payload(other) => self.packet(&other).await,

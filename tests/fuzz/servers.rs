@@ -386,13 +386,13 @@ fn missing_results_and_values_are_errors() {
         ("  read_only: 1", "no read_only"),
         ("Source_Host: 127.0.0.1", ""),
     ] {
-        let honest = replica(false);
+        let healthy = replica(false);
         let (name, _) = line.trim().split_once(": ").unwrap();
-        assert!(honest.answers.contains(line), "{line}");
+        assert!(healthy.answers.contains(line), "{line}");
         for value in ["NULL", "not a valid value"] {
             let answers =
-                honest.answers.replace(line, &format!("{}: {value}", line.split_once(": ").unwrap().0));
-            let end = runtime.block_on(read(Script { answers, ..honest.clone() }));
+                healthy.answers.replace(line, &format!("{}: {value}", line.split_once(": ").unwrap().0));
+            let end = runtime.block_on(read(Script { answers, ..healthy.clone() }));
             match (name, value, end) {
                 // The server itself treats a channel without a source host as not configured.
                 ("Source_Host", "NULL", Ok(reading)) => assert!(reading.facts.channels.is_empty()),
@@ -411,8 +411,9 @@ fn missing_results_and_values_are_errors() {
 #[test]
 fn a_clock_set_back_does_not_make_a_heartbeat_look_recent() {
     let runtime = runtime();
-    let honest = replica(false);
-    let line = honest.answers.lines().find(|line| line.contains("age_us: ")).expect("a heartbeat").to_owned();
+    let healthy = replica(false);
+    let line =
+        healthy.answers.lines().find(|line| line.contains("age_us: ")).expect("a heartbeat").to_owned();
     for (age, expected) in [
         ("443000", Some(443)),
         ("-20000", Some(0)),
@@ -420,9 +421,9 @@ fn a_clock_set_back_does_not_make_a_heartbeat_look_recent() {
         ("-9223372036854775808", None),
         ("x", None),
     ] {
-        let answers = honest.answers.replace(&line, &format!("age_us: {age}"));
+        let answers = healthy.answers.replace(&line, &format!("age_us: {age}"));
         let reading =
-            runtime.block_on(read(Script { answers, ..honest.clone() })).expect("the server can be read");
+            runtime.block_on(read(Script { answers, ..healthy.clone() })).expect("the server can be read");
         assert_eq!(reading.facts.channels[0].heartbeat_age_ms, expected, "{age}");
     }
 }

@@ -31,9 +31,9 @@ fn flavor() -> impl Strategy<Value = Flavor> {
     prop::sample::select(vec![Flavor::MySql, Flavor::MariaDb])
 }
 
-fn spoil_text(text: &str, spoils: &[Spoil]) -> String {
+fn spoil_text(text: &str, corruptions: &[Spoil]) -> String {
     let mut bytes = text.as_bytes().to_vec();
-    spoils.iter().for_each(|spoil| spoil.apply(&mut bytes));
+    corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -157,8 +157,8 @@ proptest! {
     #![proptest_config(cases(200))]
 
     #[test]
-    fn gtid_sets(flavor in flavor(), numbers in prop::collection::vec(any::<(u64, u64)>(), 0..20), spoils in spoils(), odd in odd_text()) {
-        for text in [gtids(flavor, &numbers), spoil_text(&gtids(flavor, &numbers), &spoils), odd] {
+    fn gtid_sets(flavor in flavor(), numbers in prop::collection::vec(any::<(u64, u64)>(), 0..20), corruptions in spoils(), odd in odd_text()) {
+        for text in [gtids(flavor, &numbers), spoil_text(&gtids(flavor, &numbers), &corruptions), odd] {
             match GtidSet::parse(flavor, &text) {
                 Ok(set) => {
                     let again = GtidSet::parse(flavor, &set.to_string());
@@ -172,13 +172,13 @@ proptest! {
     }
 
     #[test]
-    fn configuration_files(spoils in spoils(), odd in odd_text(), line in any::<usize>()) {
+    fn configuration_files(corruptions in spoils(), odd in odd_text(), line in any::<usize>()) {
         let file = Path::new("quorate.toml");
         let lines: Vec<&str> = FILE.lines().filter(|line| line.contains('=')).collect();
         let (key, value) = lines[line % lines.len()].split_once('=').unwrap();
         let quoted = serde_json::to_string(&odd).unwrap();
         for text in [
-            spoil_text(FILE, &spoils),
+            spoil_text(FILE, &corruptions),
             odd.clone(),
             FILE.replace(value, &format!(" {odd}")),
             FILE.replace(value, &format!(" {quoted}")),
@@ -191,10 +191,10 @@ proptest! {
     }
 
     #[test]
-    fn policy_documents(spoils in spoils(), odds in odds()) {
+    fn policy_documents(corruptions in spoils(), mutations in odds()) {
         let document = serde_json::to_string(&Policy::default()).unwrap();
-        let corrupted = serde_json::from_str::<Policy>(&spoil_text(&document, &spoils)).ok();
-        for policy in [corrupted, changed(&Policy::default(), &odds)].into_iter().flatten() {
+        let corrupted = serde_json::from_str::<Policy>(&spoil_text(&document, &corruptions)).ok();
+        for policy in [corrupted, changed(&Policy::default(), &mutations)].into_iter().flatten() {
             match policy.check() {
                 // An accepted policy must not overflow when its intervals are doubled and added.
                 Ok(()) => prop_assert!(policy.silence_ms.checked_add(2 * policy.primary_probe_interval_ms).is_some()),

@@ -92,14 +92,13 @@ impl World {
         self.carry_out(node, &moved.wanted);
     }
 
-    fn carry_out(&mut self, node: usize, effect_list: &[Wanted]) {
-        let acts =
-            effect_list.iter().any(|w| matches!(w, Wanted::Run { .. } | Wanted::FenceEverywhere { .. }));
+    fn carry_out(&mut self, node: usize, effects: &[Wanted]) {
+        let acts = effects.iter().any(|w| matches!(w, Wanted::Run { .. } | Wanted::FenceEverywhere { .. }));
         if acts && !(self.confirms(node) && self.ours(node)) {
             return self.stop_driving(node);
         }
-        for effect_list in effect_list {
-            match effect_list {
+        for effect in effects {
+            match effect {
                 Wanted::Run { id, step, mark: action_hash, deadline_ms } => {
                     self.permit(node, node, (step, *action_hash), Origin::Step(*id), *deadline_ms);
                 }
