@@ -115,7 +115,7 @@ impl Show {
 
         say("A cooldown now blocks further automatic failovers of this cluster.");
         self.print(&stage, &["clusters"])?;
-        say("Acknowledging.");
+        say("Acknowledging the failover, which ends the cooldown.");
         self.print(&stage, &["ack", "--cluster", &now, "--comment", "demo"])?;
 
         say("Restarting the old primary. It comes back writable, as it would in production.");
