@@ -80,7 +80,7 @@ fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
         "DowntimeEndTimestamp": downtime.map_or(String::new(), |downtime| timestamp(now_ms() + downtime.left_ms)),
         "SkippableDueToDowntime": downtime.is_some(),
     });
-    let details = details(cluster, member, &replicas);
+    let details = around(cluster, member, &replicas);
     if let (Value::Object(all), Value::Object(more)) = (&mut analysis, details) {
         all.extend(more);
     }

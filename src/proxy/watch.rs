@@ -110,7 +110,7 @@ impl Watcher {
             let batch = timeout(SILENCE_MAX, events.message()).await.unwrap_or_else(timed_out)?;
             for event in batch.ok_or_else(|| Status::unavailable("the node closed the event stream"))?.events
             {
-                if let Some(change) = change(&event) {
+                if let Some(change) = told(&event) {
                     self.board.hear(&event.cluster, event.index, &change);
                 }
                 let affected = match event.cluster.is_empty() {
