@@ -125,7 +125,7 @@ async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Re
         Some(target)
             if !primary.region.is_empty()
                 && target.region != primary.region
-                && !crosses_regions(group).await? =>
+                && policy::read(group, &cluster.cluster).await?["allow_other_region"] != true =>
         {
             format!(
                 "{to} is outside region {}, and policy allow_other_region (PreventCrossRegionMasterFailover) forbids that; \
@@ -136,11 +136,6 @@ async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Re
         Some(_) => return Ok(()),
     };
     Err(Failed::invalid(message))
-}
-
-async fn crosses_regions(group: &dyn Group) -> Result<bool, Failed> {
-    let policy = ask(group, pb::GetPolicyRequest::default()).await?;
-    Ok(policy.settings.iter().any(|setting| setting.key == "allow_other_region" && setting.value == "true"))
 }
 
 async fn switchover(group: &dyn Group, cluster: &str, to: &str) -> Told {
