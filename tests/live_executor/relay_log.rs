@@ -84,7 +84,7 @@ async fn the_sets_are_read_after_the_stop(install: Install) {
         for _ in 0..2 {
             done(run(&executor, &target, Action::StartReceiver { channel: channel() }).await);
         }
-        replica.until("the receiver runs", "SELECT 1", |_| true).await;
+        assert_ne!(replica.facts().await.channels[0].receiver, Receiver::Stopped);
     }
     writer.abort();
 }
