@@ -24,7 +24,7 @@ mod topology;
 
 pub use self::{
     bounded_listener::{BoundedListener, Guests, StreamPermit},
-    call::entry::NameNeeded,
+    call::authentication::NameNeeded,
     listener::{Beside, Limits, ListenError, bind, serve, serve_reloadable, tell_where},
     status::{DOMAIN, ErrorInfo, error_info},
 };
@@ -37,12 +37,12 @@ use tokio::sync::watch;
 use tonic::service::{Interceptor, InterceptorLayer, Routes, RoutesBuilder};
 
 use self::{backend::Backend, call::Port, dispatcher::Dispatcher};
+use crate::authorization::SharedRules;
 use crate::proto::v1::{
     arrange_server::ArrangeServer, events_server::EventsServer, nodes_server::NodesServer,
     operations_server::OperationsServer, policy_server::PolicyServer, recovery_server::RecoveryServer,
     topology_server::TopologyServer,
 };
-use crate::rights::SharedRules;
 
 /// The maximum size of a request.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;

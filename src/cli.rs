@@ -2,14 +2,14 @@
 //! public API. `main` handles the subcommands that run the daemon or the proxy.
 
 pub mod args;
+mod commands;
 mod connect;
 mod duration;
 mod error;
-mod fate;
 mod json;
 pub mod orchestrator;
+mod retry;
 mod show;
-mod verbs;
 
 use std::{
     io::{IsTerminal, Write},
@@ -19,8 +19,8 @@ use std::{
 use clap::FromArgMatches as _;
 
 use self::show::{
-    fit::fit,
-    paint::{Paint, harmless},
+    layout::fit,
+    style::{Paint, harmless},
 };
 pub use self::{
     args::{Cli, Color, Connect, NodesVerb, ProxyArgs, Verb},
@@ -120,7 +120,7 @@ fn try_parse() -> Result<Cli, clap::Error> {
 /// Runs a client subcommand and prints its result.
 pub async fn run(cli: Cli) -> ExitCode {
     let printer = Printer::new(&cli);
-    match verbs::run(cli, &printer).await {
+    match commands::run(cli, &printer).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => report(&error, printer.json),
     }

@@ -6,9 +6,9 @@
 mod certificates;
 mod check;
 mod error;
-mod outlets;
-mod place;
 mod secret;
+mod sinks;
+mod source;
 
 use std::{
     collections::BTreeMap,
@@ -18,8 +18,8 @@ use std::{
 
 use serde::Deserialize;
 
-pub use self::outlets::{Store, Webhook};
-use self::place::Place;
+pub use self::sinks::{Store, Webhook};
+use self::source::Place;
 pub use self::{certificates::ends as certificate_ends, error::ConfigError, secret::Secret};
 use crate::{
     model::{
@@ -367,10 +367,10 @@ impl Config {
         certificates::check(&config, &Place { file, text: &text })?;
         config.load_passwords(&Place { file, text: &text })?;
         config.check_users(&Place { file, text: &text })?;
-        for (key, path) in outlets::files(&mut config.webhooks, &mut config.stores) {
+        for (key, path) in sinks::files(&mut config.webhooks, &mut config.stores) {
             Place { file, text: &text }.read(&key, path)?;
         }
-        outlets::check_files(&config, &Place { file, text: &text })?;
+        sinks::check_files(&config, &Place { file, text: &text })?;
         config.file = Some(file.to_owned());
         Ok(config)
     }
@@ -385,7 +385,7 @@ impl Config {
 
     /// Resolves relative paths against `folder`, the directory of the configuration file.
     fn anchor(&mut self, folder: &Path) {
-        let sink_files = outlets::files(&mut self.webhooks, &mut self.stores);
+        let sink_files = sinks::files(&mut self.webhooks, &mut self.stores);
         sink_files.for_each(|(_, path)| *path = folder.join(&*path));
         let paths = [
             &mut self.tls.node_ca,
@@ -415,7 +415,7 @@ impl Config {
                 format!("names {}, which cannot be used: {error}", users.display()),
             )
         };
-        crate::rights::users::read(users).map(|_| ()).map_err(unusable)
+        crate::authorization::users::read(users).map(|_| ()).map_err(unusable)
     }
 
     fn load_passwords(&mut self, source: &Place<'_>) -> Result<(), ConfigError> {

@@ -11,11 +11,11 @@ mod admin;
 mod batch;
 mod hung_reads;
 mod inspect;
-mod mark;
-mod opening;
 mod permit;
-mod pulse;
-mod slot;
+mod session_cache;
+mod session_lock;
+mod stall_detector;
+mod write_blockers;
 mod write_probe;
 
 use std::{
@@ -28,11 +28,11 @@ use tokio::time::Instant;
 
 use self::{
     batch::Run,
-    mark::Marks,
-    slot::Slot,
+    session_cache::Slot,
+    session_lock::Marks,
     write_probe::{WriteProbe, WriteProbes},
 };
-pub use self::{inspect::Channels, permit::Permit, pulse::Pulse};
+pub use self::{inspect::Channels, permit::Permit, stall_detector::Pulse};
 use crate::{
     core::{
         step::{Action, Chore, Step, StepEnd},

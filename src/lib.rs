@@ -2,25 +2,25 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+pub mod authorization;
 pub mod cli;
 pub mod config;
 pub mod core;
+#[cfg(test)]
+#[path = "../tests/fuzz/corrupt.rs"]
+#[allow(dead_code)] // only the `fuzz` test target uses all of it
+mod corrupt;
+pub mod daemon;
 pub mod executor;
 pub mod import;
-pub mod mistake;
 pub mod model;
+pub mod mutant;
 pub mod orchestrator;
 pub mod probe;
 pub mod proxy;
 pub mod publish;
 pub mod raft;
-pub mod rights;
-pub mod server;
 pub mod session;
-#[cfg(test)]
-#[path = "../tests/fuzz/spoil.rs"]
-#[allow(dead_code)] // only the `fuzz` test target uses all of it
-mod spoil;
 pub mod web;
 pub mod wire;
 

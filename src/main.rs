@@ -7,8 +7,8 @@ use std::{future::Future, io::IsTerminal, path::Path, process::ExitCode};
 use quorate::{
     cli::{self, CliError, Color, Connect, NodesVerb, ProxyArgs, Verb},
     config::Config,
-    mistake, proxy,
-    server::{self, journal::Journal, rescue::Rescued},
+    daemon::{self, disaster_recovery::Rescued, log_writer::Journal},
+    mutant, proxy,
 };
 
 /// The number of Tokio worker threads. A node is idle nearly all the time, and a second worker would be woken
@@ -34,11 +34,11 @@ fn main() -> ExitCode {
             Verb::Proxy(args) => proxy(args.clone(), &cli.connect, cli.color).await,
             Verb::Nodes(NodesVerb::Restore { config, backup }) => {
                 let config = load(config)?;
-                rescue(server::rescue::restore(&config, backup), json).await
+                rescue(daemon::disaster_recovery::restore(&config, backup), json).await
             }
             Verb::Nodes(NodesVerb::Rebuild { config, .. }) => {
                 let config = load(config)?;
-                rescue(server::rescue::rebuild(&config), json).await
+                rescue(daemon::disaster_recovery::rebuild(&config), json).await
             }
             _ => return Ok(cli::run(cli).await),
         }
@@ -65,14 +65,14 @@ fn check(file: &Path, json: bool) -> Result<(), CliError> {
 
 async fn serve(file: &Path, observe_only: bool, color: Color) -> Result<(), CliError> {
     let config = load(file)?;
-    let mistake = mistake::chosen().map_err(|unknown| CliError::local(unknown.to_string()))?;
+    let mistake = mutant::chosen().map_err(|unknown| CliError::local(unknown.to_string()))?;
     let journal = journal()?;
     start_log(journal.clone(), color);
     if let Some(mistake) = mistake {
         tracing::warn!(?mistake, "this node is running with an injected bug, for testing");
     }
     config.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-    let result = server::run(config, observe_only).await;
+    let result = daemon::run(config, observe_only).await;
     journal.finish();
     result.map_err(|error| CliError::local(chain(&error)))
 }

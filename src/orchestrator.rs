@@ -3,36 +3,36 @@
 //! `quorate.v1` calls; this module makes no decisions.
 
 mod analysis;
-mod asked;
 mod clusters;
 mod completion;
-mod done;
 mod errant;
-mod fleet;
+mod failover;
 mod group;
 mod history;
 mod instance;
-mod instead;
+mod lookup;
 mod maintenance;
 mod moves;
 mod nodes;
 mod parameters;
 mod policy;
-mod roles;
+mod request;
+mod response;
 mod settings;
 mod tags;
 mod tree;
+mod unsupported;
 mod wait;
 
 pub use self::{
-    asked::Asked,
-    done::Answer,
-    group::{Failed, Group, Raw, reads},
+    completion::complete,
+    request::{decode, newest},
+    unsupported::{is_unsupported, is_word},
 };
 pub use self::{
-    asked::{decode, newest},
-    completion::complete,
-    instead::{is_unsupported, is_word},
+    group::{Failed, Group, Raw, reads},
+    request::Asked,
+    response::Answer,
 };
 
 /// Handles one request and returns the complete response, which may describe an error.
@@ -44,22 +44,22 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Answer {
 
 /// Carries out one request. The response lacks the fields that [`complete`] fills in.
 pub async fn respond(group: &dyn Group, request: &Asked) -> Result<Answer, Failed> {
-    if let Some(unsupported) = instead::unsupported(&request.word) {
+    if let Some(unsupported) = unsupported::unsupported(&request.word) {
         return Err(unsupported);
     }
     parameters::check(request)?;
-    find(group, request).await.unwrap_or_else(|| Err(instead::unknown(request)))
+    find(group, request).await.unwrap_or_else(|| Err(unsupported::unknown(request)))
 }
 
 /// Offers the request to each module in turn. Returns `None` if none has the endpoint.
-async fn find(group: &dyn Group, request: &Asked) -> Option<done::Told> {
+async fn find(group: &dyn Group, request: &Asked) -> Option<response::Told> {
     if let Some(result) = clusters::answer(group, request).await {
         return Some(result);
     }
     if let Some(result) = moves::answer(group, request).await {
         return Some(result);
     }
-    if let Some(result) = roles::answer(group, request).await {
+    if let Some(result) = failover::answer(group, request).await {
         return Some(result);
     }
     if let Some(result) = settings::answer(group, request).await {
@@ -80,5 +80,5 @@ async fn find(group: &dyn Group, request: &Asked) -> Option<done::Told> {
     if let Some(result) = nodes::answer(group, request).await {
         return Some(result);
     }
-    instead::answer(request)
+    unsupported::answer(request)
 }

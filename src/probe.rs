@@ -8,9 +8,9 @@
 mod attempt;
 mod event;
 mod hung;
-mod pace;
 mod prober;
 mod sampler;
+mod schedule;
 mod urgent;
 
 use std::{sync::Arc, time::Duration};
@@ -18,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::event::{Mode, Outcome, ProbeEvent, ProbeSettings, ProbeTarget, Silence};
-pub use self::pace::Pace;
+pub use self::schedule::Pace;
 use crate::{
     model::address::Address,
     session::{Account, FactsReader, Purpose, ReadError, Reading, Session, SessionOptions},

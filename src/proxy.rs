@@ -6,28 +6,28 @@
 //! when its server is replaced, taken out of service or dead.
 
 mod accept;
-mod board;
+mod connection;
+mod connection_table;
 mod dial;
 mod facts;
 mod files;
 #[cfg(test)]
 mod fixtures;
 mod forward;
-mod given;
 mod handshake;
 mod health;
 mod hold;
 mod http;
 mod keepalive;
-mod lead;
 mod listener;
-mod live;
 mod node;
 mod packet;
-mod reading;
 mod route;
+mod snapshot;
+mod socket_activation;
+mod spec;
+mod state;
 mod watch;
-mod wish;
 mod workers;
 
 use std::{num::NonZeroUsize, path::PathBuf, sync::Arc, time::Duration};
@@ -39,7 +39,7 @@ use tonic::{
     transport::Channel,
 };
 
-use self::{accept::Doors, board::Board, files::FileBudget, listener::Terms, workers::Workers};
+use self::{accept::Doors, files::FileBudget, listener::Terms, state::Board, workers::Workers};
 use crate::model::address::Address;
 
 /// The minimum of `--hold`. With less, a connection to a healthy server could time out.
@@ -85,7 +85,7 @@ pub async fn run(options: Options, endpoints: impl Fn() -> anyhow::Result<Vec<Wa
 
 /// Runs the proxy until SIGTERM or SIGINT. `nodes` is called again on SIGHUP, because certificates and passwords may have changed.
 pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes>) -> anyhow::Result<()> {
-    let specs = wish::all(&options.listen, options.config.as_deref())?;
+    let specs = spec::all(&options.listen, options.config.as_deref())?;
     anyhow::ensure!(
         !specs.is_empty(),
         "no listeners are configured; pass --listen ADDRESS=CLUSTER or --config FILE"
@@ -114,7 +114,7 @@ pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes
             _ = interrupt.recv() => break,
             _ = reload.recv() => {
                 let reloaded = async {
-                    let (specs, nodes) = (wish::all(&options.listen, options.config.as_deref())?, nodes()?);
+                    let (specs, nodes) = (spec::all(&options.listen, options.config.as_deref())?, nodes()?);
                     listeners.open(specs).await?;
                     anyhow::Ok(nodes)
                 };

@@ -7,7 +7,7 @@
 //! (the applied state), `gate` (the identity check of callers), `network` and `service` (the client and
 //! server of peer RPCs), `ports` (the traits for disk, network and process).
 
-mod believe;
+mod disaster_recovery;
 mod error;
 mod gate;
 mod machine;
@@ -16,21 +16,21 @@ mod node;
 mod options;
 mod peers;
 pub mod ports;
-mod rescue;
 mod runtime;
 mod service;
 mod store;
 mod tcp;
 mod tls;
 mod types;
+mod validate;
 
+pub use self::disaster_recovery::{Rebuilt, RescueError, rebuild_unsafe, restore_into};
 pub use self::error::{ChangeError, InitError, OpenError, PeerError, ProposeError, ReadError};
 pub use self::gate::{Gate, Peer, Stamp, Wiped};
 pub use self::machine::Image;
 pub use self::node::{Committed, Identified, Leadership, Membership, PeerStatus, Raft, Status};
 pub use self::options::{NodeTls, Options, Profile};
 pub use self::peers::PeerChannel;
-pub use self::rescue::{Rebuilt, RescueError, rebuild_unsafe, restore_into};
 pub use self::runtime::within;
 pub use self::service::GrpcService;
 pub use self::store::sync::{DurableSync, SyncStats};

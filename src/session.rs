@@ -5,6 +5,7 @@
 
 pub mod access;
 mod account;
+mod binlog_reader;
 mod connection;
 mod dialect;
 mod error;
@@ -12,12 +13,11 @@ mod facts;
 mod grants;
 mod greeting;
 mod guard;
-mod line;
 mod rows;
 mod settings;
-mod trail;
+mod transport;
 
-pub(crate) use self::facts::routine as scheduled_events;
+pub(crate) use self::facts::inventory as scheduled_events;
 
 #[doc(hidden)]
 pub use self::facts::parse_recorded;
@@ -27,8 +27,8 @@ pub use self::{
     error::SessionError,
     facts::{FactsReader, ReadError, Reading},
     grants::MissingGrant,
-    line::{DIAL_AGAIN, DIAL_AGAIN_SOON, LineEnd},
     rows::{ResultSet, Row},
+    transport::{DIAL_AGAIN, DIAL_AGAIN_SOON, LineEnd},
 };
 pub(crate) use self::{
     dialect::{Profile, SemiSyncNames},

@@ -4,16 +4,16 @@
 //! The port runs on the thread that serves clients. `/api/v1` calls the gRPC port's services in process, so
 //! forwarding to the leader, limits, request ids and the audit log are the same on both ports.
 
-mod call;
 mod certificates;
 mod checks;
+mod csrf;
+mod error;
 mod events;
 mod json;
+mod json_api;
 pub mod metrics;
 mod orchestrator;
 mod page;
-mod refused;
-mod site;
 
 use std::sync::{Arc, Mutex};
 
@@ -95,8 +95,8 @@ impl Port {
 fn routes(state: Arc<Inside>) -> Router {
     let guarded = Router::new()
         .route("/api/v1/events", get(events::watch))
-        .route("/api/v1/{service}/{method}", any(call::answer))
-        .layer(middleware::from_fn_with_state(state.clone(), site::guard));
+        .route("/api/v1/{service}/{method}", any(json_api::answer))
+        .layer(middleware::from_fn_with_state(state.clone(), csrf::guard));
     guarded
         .route("/api/{*words}", get(orchestrator::answer))
         .route("/primary/{cluster}/{server}", get(checks::primary))
@@ -106,6 +106,6 @@ fn routes(state: Arc<Inside>) -> Router {
         .route("/health/leader", get(checks::leader))
         .route("/metrics", get(metrics::show))
         .merge(page::routes())
-        .fallback(refused::no_such_page)
+        .fallback(error::no_such_page)
         .with_state(state)
 }

@@ -11,7 +11,7 @@ use std::{
 /// Returns each module with the modules or submodules that the table allows it to import.
 fn arrows() -> Vec<(String, Vec<String>)> {
     let page = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("the page");
-    let table = page.split("| part | what it does | may import |\n").nth(1).expect("the table of parts");
+    let table = page.split("| module | responsibility | may import |\n").nth(1).expect("the table of parts");
     let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));
     let names = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
     rows.map(|row| {
@@ -63,11 +63,11 @@ const ACTORS: &[&str] = &[
     "peer",
     "reconciler",
     "reporter",
-    "tools",
+    "context",
 ];
 
 /// Files below the actors that the simulation does not run, because they use gRPC.
-const DAEMON_ONLY: &[&str] = &["server/peer/service"];
+const DAEMON_ONLY: &[&str] = &["daemon/peer/service"];
 
 /// Code that actors may reach only through `daemon::ports`, so that a simulation is deterministic: Raft,
 /// sessions, connections, clocks, timers, untracked tasks, randomness and hash order.
@@ -220,9 +220,9 @@ fn use_trees_are_read() {
 fn imports_match_the_architecture_table() {
     let (table, mut broken, mut used) = (table(), Vec::new(), BTreeSet::new());
     let parts: BTreeSet<&str> = table.iter().map(|(part, _)| part.as_str()).chain(["proto"]).collect();
-    for source in sources().iter().filter(|s| s.part != "lib") {
+    for source in sources().iter().filter(|s| s.part != "lib" && s.part != "compat") {
         let Some((part, allowed)) = table.iter().find(|(part, _)| *part == source.part) else {
-            broken.push(format!("{}: `{}` is no known part", source.path.display(), source.part));
+            broken.push(format!("{}: `{}` is not a module in the table", source.path.display(), source.part));
             continue;
         };
         let name = if source.part == "main" { "quorate" } else { "crate" };
@@ -240,14 +240,17 @@ fn imports_match_the_architecture_table() {
     assert!(broken.is_empty(), "not in the table of docs/ARCHITECTURE.md:\n{}", broken.join("\n"));
     let all = table.iter().flat_map(|(part, to)| to.iter().map(move |to| (part.clone(), to.clone())));
     let unused: Vec<_> = all.filter(|import| !used.contains(import)).collect();
-    assert!(unused.is_empty(), "docs/ARCHITECTURE.md has arrows that nobody uses: {unused:?}");
+    assert!(unused.is_empty(), "docs/ARCHITECTURE.md allows imports that do not occur: {unused:?}");
 }
 
 /// docs/ARCHITECTURE.md lists the layers of `core` from the lowest up.
 #[test]
 fn core_layers_import_only_lower_layers() {
     let page = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("the page");
-    let listing = page.split("Inside `core` each knows those before it: ").nth(1).expect("the layers");
+    let listing = page
+        .split("Each layer of `core` may import only the layers listed before it: ")
+        .nth(1)
+        .expect("the layers");
     let listing = listing.split("\n\n").next().unwrap_or_default();
     let layers: Vec<&str> = listing.split('`').skip(1).step_by(2).collect();
     let (mut broken, mut seen) = (Vec::new(), BTreeSet::new());
@@ -261,7 +264,7 @@ fn core_layers_import_only_lower_layers() {
             continue;
         }
         let Some(own) = layers.iter().position(|layer| *layer == layer_name) else {
-            broken.push(format!("{}: `{layer_name}` is no layer of the page", source.path.display()));
+            broken.push(format!("{}: `{layer_name}` is not a listed layer", source.path.display()));
             continue;
         };
         seen.insert(own);
@@ -318,8 +321,8 @@ fn actors_do_io_only_through_ports() {
     for source in sources() {
         let path = source.path.strip_prefix(root().join("src")).expect("a source").with_extension("");
         let mut parts = path.iter().map(|part| part.to_string_lossy());
-        let of_server = parts.next().is_some_and(|first| first == "server");
-        let actor = of_server && parts.next().is_some_and(|name| ACTORS.contains(&name.as_ref()));
+        let in_daemon = parts.next().is_some_and(|first| first == "daemon");
+        let actor = in_daemon && parts.next().is_some_and(|name| ACTORS.contains(&name.as_ref()));
         let mut found: Vec<&str> =
             NEVER_IN_ACTORS.iter().copied().filter(|word| names(&source.code, word)).collect();
         // Actors must use `tokio::time::Instant`, which the simulation can control.

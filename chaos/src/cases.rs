@@ -1,7 +1,7 @@
 //! `cargo chaos case`: runs Quorate's analysis on server states described by another tool. See
-//! `tests/analysis_cases/peer.rs`.
+//! `tests/analysis_cases/orchestrator_cases.rs`.
 
-use crate::{paths, rig_error::rig_failure, sim};
+use crate::{harness_error::rig_failure, paths, sim};
 use anyhow::Result;
 use clap::Args;
 use std::{path::PathBuf, process::Command};
@@ -21,7 +21,7 @@ pub fn run(args: &CaseArgs) -> Result<u8> {
     let files = std::env::join_paths(&whole).map_err(|error| rig_failure(error.to_string()))?;
     let program = sim::build("analysis_cases", true)?;
     let mut command = Command::new(program);
-    command.args(["--exact", "peer::named_cases", "--nocapture"]).env("QUORATE_CASES", files);
+    command.args(["--exact", "orchestrator_cases::named_cases", "--nocapture"]).env("QUORATE_CASES", files);
     let output = command.current_dir(paths::root()).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let root = format!("{}/", std::env::current_dir()?.display());

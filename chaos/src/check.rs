@@ -7,9 +7,9 @@
 mod audit;
 mod blocks;
 mod bounds;
-pub mod double;
 pub mod lost;
 mod majority;
+pub mod one_writer;
 pub mod permits;
 mod same_state;
 
@@ -57,7 +57,7 @@ impl From<Vec<String>> for Verdict {
 /// All checks: name, the property checked, and function.
 pub const CHECKS: [(&str, &str, Check); 8] = [
     ("lost-writes", "no acknowledged write is lost beyond what the durability mode allows", lost::check),
-    ("one-writer", "two servers never take writes at once where that is promised", double::check),
+    ("one-writer", "two servers never take writes at once where that is promised", one_writer::check),
     ("majority", "each automatic recovery has a majority's fresh verdicts in its log entry", majority::check),
     ("blocks", "no automatic recovery starts within a block", blocks::check),
     (

@@ -11,7 +11,7 @@
 //!
 //! A write without a response has an unknown outcome and never counts as acknowledged.
 
-use crate::{depth::Depth, server::Server, topology::Topology};
+use crate::{evidence_level::Depth, server::Server, topology::Topology};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -12,7 +12,7 @@ use crate::{
     client::Ack,
     group::Group,
     server::Server,
-    stage::Stage,
+    test_env::Stage,
     topology::Topology,
     wait, wall,
 };

@@ -2,7 +2,7 @@
 //! read here.
 
 use crate::{
-    authority::{self, Files},
+    certificates::{self, Files},
     net::Net,
     node::{Kit, Node},
     process,
@@ -60,7 +60,7 @@ impl Group {
         for id in 1..=count {
             nodes.push(Arc::new(Node::start(run, net, &kit, id, name).await?));
         }
-        let identity = kit.tls.then(|| authority::issue(run.path(), "command-line", &["the-rig".into()]));
+        let identity = kit.tls.then(|| certificates::issue(run.path(), "command-line", &["the-rig".into()]));
         Ok(Group { nodes, kit, name: name.to_owned(), identity: identity.transpose()? })
     }
 

@@ -9,7 +9,7 @@ pub mod bundle;
 pub mod fetch;
 pub mod lock;
 
-use crate::{flavor::Flavor, paths, release::Release, rig_error::rig_failure};
+use crate::{flavor::Flavor, harness_error::rig_failure, paths, release::Release};
 use anyhow::Result;
 use bundle::Bundle;
 use std::path::{Path, PathBuf};

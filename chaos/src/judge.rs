@@ -4,12 +4,12 @@ use crate::{
     check::{
         self, Finding,
         evidence::Evidence,
-        {double, lost},
+        {lost, one_writer},
     },
     client::Ack,
     gather,
     record::Outcome,
-    stage::Stage,
+    test_env::Stage,
     wait,
 };
 use anyhow::Result;
@@ -76,8 +76,8 @@ fn fill(stage: &mut Stage<'_>, evidence: &Evidence) {
     stage.read_event_times(evidence.events.as_deref().unwrap_or_default());
     let record = &mut stage.record;
     record.acked_writes = evidence.acks.len();
-    record.double_primary_ms = round(double::by_acks(evidence));
-    record.double_binlog_ms = round(double::by_binlogs(evidence));
+    record.double_primary_ms = round(one_writer::by_acks(evidence));
+    record.double_binlog_ms = round(one_writer::by_binlogs(evidence));
     record.lost_acked_writes = lost::lost(evidence).len();
     record.stray_acked_writes = lost::strays(evidence);
     record.node_rss_mib = evidence.usage.values().map(|usage| usage.rss_kib / 1024).max().unwrap_or(0);

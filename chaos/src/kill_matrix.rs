@@ -13,11 +13,11 @@ mod play;
 mod table;
 
 use crate::{
-    act::Act,
     cli::play::{PlayArgs, ready},
     run_dir::RunDir,
     runner::{self, Plan},
     scenario::{STEPS, needs_semi_sync},
+    test_case::Act,
     topology::Shape,
 };
 use anyhow::{Result, ensure};

@@ -3,11 +3,11 @@
 //! bounded, and a failover must succeed.
 
 mod attacks;
-mod seen;
+mod monitor;
 mod wire;
 
 use crate::{
-    depth::Depth,
+    evidence_level::Depth,
     flavor::Flavor,
     install,
     judge::judge,
@@ -18,14 +18,14 @@ use crate::{
     product::Product,
     record::{Outcome, Record},
     run_dir::RunDir,
-    stage::{Setup, Stage},
+    test_env::{Setup, Stage},
     topology::Shape,
     wait,
 };
 use anyhow::{Context, Result, anyhow};
 use attacks::{Attack, Elsewhere, Fates, MARK, Watchers};
+use monitor::{ANSWERED_WITHIN, Meanwhile, cpu_s};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use seen::{ANSWERED_WITHIN, Meanwhile, cpu_s};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::Fate;

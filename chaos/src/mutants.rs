@@ -2,9 +2,9 @@
 //! check of the simulation, or the test listed for it, fails. This shows that the checks and tests can detect
 //! real bugs.
 
+mod detectors;
 mod programs;
 mod table;
-mod ways;
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -12,10 +12,10 @@ use anyhow::Result;
 use clap::Args;
 
 use self::{
+    detectors::{By, WAYS, Way},
     programs::{Hunted, Planted, Programs},
-    ways::{By, WAYS, Way},
 };
-use crate::{install, rig_error::rig_failure};
+use crate::{harness_error::rig_failure, install};
 
 /// Arguments of `cargo chaos mutants`.
 #[derive(Args)]

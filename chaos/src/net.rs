@@ -8,9 +8,9 @@ pub mod firewall;
 pub mod reexec;
 
 use crate::{
+    harness_error::rig_failure,
     install,
     process::{self, Proc, Start},
-    rig_error::rig_failure,
     run_dir::RunDir,
     wait,
 };

@@ -1,7 +1,7 @@
 //! One Quorate node: its configuration file, directories and process.
 
 use crate::{
-    authority,
+    certificates,
     net::{Net, Place},
     preload::{self, Dials},
     process::{Proc, Start},
@@ -141,12 +141,12 @@ impl Node {
 
     fn config(&self) -> Result<String> {
         let tls = match self.kit.tls {
-            true => authority::section(&self.dir, self.id, GROUP, self.place.ip)?,
+            true => certificates::section(&self.dir, self.id, GROUP, self.place.ip)?,
             false => "plaintext = true\n".to_owned(),
         };
         let servers_tls = match self.kit.servers_tls {
             true => {
-                let ca = authority::issue(&self.dir, "servers", &["a-node".into()])?.ca;
+                let ca = certificates::issue(&self.dir, "servers", &["a-node".into()])?.ca;
                 format!("tls = \"required\"\ntls_ca = \"{}\"\n", ca.display())
             }
             false => String::new(),

@@ -1,6 +1,6 @@
 //! Pauses the leader at a named point of a recovery (see Quorate's `pause_point` module).
 
-use crate::{node::Node, rig_error::rig_failure, stage::Stage, wait};
+use crate::{harness_error::rig_failure, node::Node, test_env::Stage, wait};
 use anyhow::{Context, Result};
 use std::sync::Arc;
 use std::time::Duration;

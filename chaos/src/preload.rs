@@ -1,7 +1,7 @@
 //! Controls one node's clocks and syncs through a file that the preloaded library (chaos/preload) reads.
 //! Stopping a process and holding its monotonic clock back by the same time simulates a suspended machine.
 
-use crate::{paths, rig_error::rig_failure};
+use crate::{harness_error::rig_failure, paths};
 use anyhow::{Context, Result};
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,6 +1,6 @@
 //! The `quorate` binary under test. It is built before use, and every record names its commit.
 
-use crate::{paths, process, rig_error::rig_failure};
+use crate::{harness_error::rig_failure, paths, process};
 use anyhow::Result;
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,6 +1,6 @@
 //! The record of a run: one JSON object with stable keys.
 
-use crate::{depth::Depth, flavor::Flavor};
+use crate::{evidence_level::Depth, flavor::Flavor};
 use serde::Serialize;
 
 /// How a run ended.

@@ -3,12 +3,12 @@
 //! The page is a single file without scripts or external resources. If a run's artefacts are gone, only its
 //! record is shown.
 
+mod event_lines;
 mod html;
 mod page;
-mod telling;
 mod timeline;
 
-use crate::{rig_error::rig_failure, story};
+use crate::{harness_error::rig_failure, trace};
 use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::{Value, json};
@@ -51,18 +51,18 @@ fn of_records(file: &Path) -> Result<Vec<Value>> {
 }
 
 fn in_directory(dir: &Path) -> Result<Vec<Value>> {
-    if dir.join(story::FILE).exists() {
+    if dir.join(trace::FILE).exists() {
         return Ok(vec![read(dir)?]);
     }
     let entries = std::fs::read_dir(dir).with_context(|| dir.display().to_string())?;
     let mut dirs: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     dirs.sort();
-    dirs.retain(|dir| dir.join(story::FILE).exists());
+    dirs.retain(|dir| dir.join(trace::FILE).exists());
     dirs.iter().map(|dir| read(dir)).collect()
 }
 
 fn read(dir: &Path) -> Result<Value> {
-    let file = dir.join(story::FILE);
+    let file = dir.join(trace::FILE);
     let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     serde_json::from_str(&text).with_context(|| file.display().to_string())
 }
@@ -102,7 +102,7 @@ mod tests {
         let gone = Record::begin("flap", Flavor::Mysql, 3, 1, 1);
         let records = json!([record, gone]);
         std::fs::write(dir.join("runs.json"), records.to_string()).unwrap();
-        std::fs::write(runs.join(story::FILE), json!({"record": record, "rig": []}).to_string()).unwrap();
+        std::fs::write(runs.join(trace::FILE), json!({"record": record, "rig": []}).to_string()).unwrap();
         let by_file = of_records(&dir.join("runs.json")).unwrap();
         assert_eq!(
             (by_file.len(), by_file[0]["rig"].is_array(), by_file[1]["rig"].is_null()),

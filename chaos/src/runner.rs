@@ -1,9 +1,9 @@
 //! Executes a run from beginning to end, and derives the exit code from the records.
 
 use crate::{
-    act::Act,
-    depth::Depth,
+    evidence_level::Depth,
     flavor::Flavor,
+    harness_error::{RigError, rig_failure},
     install,
     judge::{judge, report_open_operations},
     net::{Net, reexec},
@@ -11,12 +11,12 @@ use crate::{
     preload,
     product::{self, Build, Product},
     record::{Outcome, Record},
-    rig_error::{RigError, rig_failure},
     run_dir::RunDir,
     server::options::Tls,
-    stage::{Setup, Stage},
-    story,
+    test_case::Act,
+    test_env::{Setup, Stage},
     topology::Shape,
+    trace,
     wait::DeadlineMissed,
 };
 use anyhow::{Context, Result};
@@ -301,7 +301,7 @@ async fn play(
     }
     *record = stage.record.clone();
     if let Ok(judgement) = &judged {
-        story::write(&run_dir.path().join(format!("{name}-{}", story::FILE)), &stage, judgement)?;
+        trace::write(&run_dir.path().join(format!("{name}-{}", trace::FILE)), &stage, judgement)?;
     }
     played.and(judged.map(drop))
 }
@@ -313,7 +313,7 @@ fn keep(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Record) {
     let beside = plan.ask.json.as_deref().filter(|file| *file != Path::new("-"));
     let mut places = Vec::new();
     if let Some(file) = beside {
-        let dir = story::beside(file).join(name);
+        let dir = trace::beside(file).join(name);
         let last = dir.iter().rev().take(2).collect::<Vec<_>>();
         record.artefacts = Some(last.iter().rev().collect::<PathBuf>().display().to_string());
         places.push(dir);
@@ -341,8 +341,8 @@ fn copy(run_dir: &RunDir, name: &str, to: &Path, record: &Record) -> Result<()> 
             std::fs::copy(entry.path(), to.join(short))?;
         } else if entry.path().join("node.log").exists() {
             std::fs::copy(entry.path().join("node.log"), to.join(format!("{short}.log")))?;
-        } else if short == story::FILE {
-            story::seal(&entry.path(), &to.join(short), record)?;
+        } else if short == trace::FILE {
+            trace::seal(&entry.path(), &to.join(short), record)?;
         }
     }
     Ok(())

@@ -5,46 +5,46 @@
 //! error.
 
 mod access;
+mod arrange_timing;
 mod backups;
-mod beside_sql;
 mod binlog_server;
 mod catch_up;
-mod chores;
 mod clocks;
+mod concurrent_operations;
+mod datacenters;
 mod desired_state;
 mod disks;
 mod frozen;
 mod group;
+mod haproxy;
+mod harmless_partitions;
 mod identity;
 mod imported;
-mod islands;
 mod left_behind;
 mod maintenance;
 mod members;
-mod mending;
 mod moving;
-mod nothing;
+mod no_failover;
+mod node_faults;
 mod observed;
-mod of_nodes;
-mod of_operators;
-mod of_primaries;
-mod of_replicas;
+mod operator_actions;
 mod overload;
-mod places;
+mod partitions;
 mod planned;
+mod primary_faults;
 mod proxies;
-mod published;
 mod races;
 mod real_servers;
-mod rest;
+mod repairs;
+mod replica_commands;
+mod replica_faults;
 mod roles;
-mod sent;
-mod shops;
-mod side_by_side;
+mod sent_statements;
+mod server_configs;
+mod settle;
 mod sinks;
 mod stalls;
 mod steps;
-mod undisturbed;
 mod upgrade;
 mod without_gtid;
 
@@ -54,7 +54,7 @@ pub use steps::{STEPS, needs_semi_sync};
 use crate::{
     flavor::Flavor,
     record::Outcome,
-    stage::{Stage, Terms},
+    test_env::{Stage, Terms},
     topology::Shape,
 };
 use anyhow::Result;
@@ -63,38 +63,38 @@ use std::pin::Pin;
 use std::time::Duration;
 
 const FILES: &[&[Scenario]] = &[
-    of_primaries::ALL,
+    primary_faults::ALL,
     frozen::ALL,
     overload::ALL,
-    of_nodes::ALL,
-    of_operators::ALL,
-    nothing::ALL,
+    node_faults::ALL,
+    operator_actions::ALL,
+    no_failover::ALL,
     observed::ALL,
-    undisturbed::ALL,
-    islands::ALL,
-    of_replicas::ALL,
+    harmless_partitions::ALL,
+    partitions::ALL,
+    replica_faults::ALL,
     members::ALL,
     upgrade::ALL,
     clocks::ALL,
     disks::ALL,
     races::ALL,
     backups::ALL,
-    shops::ALL,
+    server_configs::ALL,
     left_behind::ALL,
     group::ALL,
     identity::ALL,
     roles::ALL,
     access::ALL,
     proxies::ALL,
-    published::ALL,
+    haproxy::ALL,
     sinks::ALL,
     imported::ALL,
     moving::ALL,
-    beside_sql::ALL,
-    side_by_side::ALL,
-    mending::ALL,
+    arrange_timing::ALL,
+    concurrent_operations::ALL,
+    repairs::ALL,
     without_gtid::ALL,
-    chores::ALL,
+    replica_commands::ALL,
     binlog_server::ALL,
     stalls::ALL,
     catch_up::ALL,

@@ -2,7 +2,7 @@
 
 use crate::{
     client::Client,
-    depth::Depth,
+    evidence_level::Depth,
     flavor::Flavor,
     gather, install,
     net::{Net, firewall::Cut, reexec},

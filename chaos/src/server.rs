@@ -5,7 +5,7 @@ pub mod options;
 mod restore;
 
 use crate::{
-    authority,
+    certificates,
     flavor::Flavor,
     install::Install,
     net::Place,
@@ -70,8 +70,8 @@ impl Server {
             added: Mutex::default(),
         };
         if server.settings.tls != Tls::AsItComes {
-            let authority::Files { ca, cert, key } =
-                authority::issue(run.path(), &server.data_name(), &[server.place.ip.to_string()])?;
+            let certificates::Files { ca, cert, key } =
+                certificates::issue(run.path(), &server.data_name(), &[server.place.ip.to_string()])?;
             let options = [("ca", ca), ("cert", cert), ("key", key)];
             let options = options.map(|(name, path)| format!("--ssl-{name}={}", path.display()));
             server.add_options(&options.each_ref().map(String::as_str));

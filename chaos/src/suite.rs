@@ -5,13 +5,13 @@
 //! counted.
 
 use crate::{
-    act::Act,
     cli::play::{PlayArgs, ready},
     flavor::Flavor,
     record::Record,
     run_dir::RunDir,
     runner::{self, Ask, Plan, Verdict},
     scenario::Scenario,
+    test_case::Act,
 };
 use anyhow::{Context, Result};
 use clap::Args;

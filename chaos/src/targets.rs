@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Result;
 
-use crate::{paths, rig_error::rig_failure};
+use crate::{harness_error::rig_failure, paths};
 
 /// The target name that stands for the library's unit tests.
 pub const LIB: &str = "lib";

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::{paths, rig_error::rig_failure, targets};
+use crate::{harness_error::rig_failure, paths, targets};
 
 /// Seeds that the instrumented build runs, by tier.
 const MEASURED: [(&str, &str); 2] = [("a", "1..251"), ("b", "1..6")];

@@ -1,6 +1,6 @@
 //! Polls every server every 5 ms over its Unix socket, to record which servers accept writes and when.
 
-use crate::{depth::Depth, gather::general_log::stamped, server::Server, topology::Topology, wall};
+use crate::{evidence_level::Depth, gather::general_log::stamped, server::Server, topology::Topology, wall};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;

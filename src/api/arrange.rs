@@ -19,7 +19,7 @@ use crate::{
         analysis::Severity,
         plan::arrange::{
             self, Ask, Want,
-            wish::{self, Reading, Wish as Resolved},
+            change_request::{self, Reading, Wish as Resolved},
         },
         refusal::Refusal,
         replicated::{Change, Outcome, State},
@@ -68,8 +68,9 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
     let (cluster, request) = dispatcher.look(|state| Names::of(state).ask(requested))?;
     let reading = read(&dispatcher, &cluster).await?;
     let _planning = PLANNING.lock().await;
-    let (start, notes) =
-        dispatcher.look(|state| wish::start(state, &reading, &request)).map_err(|why| refused(&why))?;
+    let (start, notes) = dispatcher
+        .look(|state| change_request::start(state, &reading, &request))
+        .map_err(|why| refused(&why))?;
     let as_planned = pb::Operation { notes, ..dispatcher.look(|state| planned(state, &start)) };
     if start.stages.is_empty() {
         return Ok(as_planned);

@@ -1,17 +1,17 @@
 //! What the API needs to know before it handles a request: whether it must go to the leader, whether it may
 //! be retried, and who the caller is.
 
-pub mod entry;
-mod reach;
+pub mod authentication;
+mod cluster_scope;
 
 use tonic::{Request, Status, metadata::MetadataMap};
 
-use self::entry::{Admitted, denied};
+use self::authentication::{Admitted, denied};
 use super::status::bad_field;
 use crate::{
+    authorization::Name,
     core::replicated::State,
     proto::{Effect, Rpc, v1 as pb},
-    rights::Name,
 };
 
 /// The maximum length of `request_id` and `by`.
@@ -142,7 +142,7 @@ impl Caller {
     /// the names in the request by ids, so that the handler acts on exactly what was authorized.
     pub fn authorize(&self, request: &mut impl Rpc, state: &State) -> Result<(), Status> {
         match &self.admitted {
-            Some(admitted) => reach::resolve_and_authorize(&admitted.grant, request, state),
+            Some(admitted) => cluster_scope::resolve_and_authorize(&admitted.grant, request, state),
             None => Ok(()),
         }
     }
@@ -178,7 +178,7 @@ fn grpc_timeout(metadata: &MetadataMap) -> Option<std::time::Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rights::Rules;
+    use crate::authorization::Rules;
 
     #[test]
     fn the_grpc_timeout_header_is_parsed() {
@@ -211,7 +211,7 @@ mod tests {
             name: "client at 10.0.0.1:5".into(),
             admitted: certified.map(|name| Admitted {
                 grant: Rules::default()
-                    .grant(crate::rights::Port::Client, Some(Name::Certificate(name.to_owned()))),
+                    .grant(crate::authorization::Port::Client, Some(Name::Certificate(name.to_owned()))),
             }),
             timeout: None,
         }

@@ -19,14 +19,14 @@ use super::{
     status::{bad_field, error_info, no_leader, refused, status},
 };
 use crate::{
+    authorization::SharedRules,
     core::{
         refusal::Refusal,
         replicated::{Change, Command, Outcome, State},
         structure::{Cluster, Member},
     },
-    mistake::{Mistake, planted},
+    mutant::{Mutant, is_injected},
     proto::v1 as pb,
-    rights::SharedRules,
 };
 
 /// How long a node waits for a leader before it reports that there is none. A refusal must take at most 2 s
@@ -252,7 +252,7 @@ impl Dispatcher {
             return self.effect(None, outcome);
         }
         let change = self.look(build)?;
-        if mutation.validate_only && !planted(Mistake::DryRunThatActs) {
+        if mutation.validate_only && !is_injected(Mutant::DryRunThatActs) {
             return self.validate(change, mutation.by);
         }
         let (index, outcome) = self

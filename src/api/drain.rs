@@ -13,7 +13,7 @@ use tonic::Status;
 
 use self::tasks::Progress;
 use super::{
-    call::entry::denied,
+    call::authentication::denied,
     dispatcher::{Dispatcher, found},
     lists::LIST_MAX,
     status::{bad_field, check_words, status_as_message},

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     core::replicated::{AuditEntry, EventKind, State},
-    model::{near::near, server::ClusterId, words::tame},
+    model::{server::ClusterId, suggest::near, text::tame},
     proto::v1::{self as pb, events_client::EventsClient, events_server},
 };
 

@@ -26,7 +26,7 @@ use tonic::{
 
 use super::{
     bounded_listener::{Guests, StreamPermit, remote},
-    call::entry::Entry,
+    call::authentication::Entry,
     status::status,
 };
 use crate::proto::{Rpc as _, v1 as pb};

@@ -20,13 +20,13 @@ use tonic_health::server::HealthReporter;
 use super::{
     backend::Backend,
     bounded_listener::BoundedListener,
-    call::entry::Entry,
+    call::authentication::Entry,
     limit::{Places, Rules, limited},
     node_client::NodeClient,
     routes,
 };
 use crate::{
-    rights,
+    authorization,
     wire::{Current, Files, Secured, accept},
 };
 
@@ -138,10 +138,11 @@ pub async fn serve(
     tls: Option<&Files>,
     limits: Limits,
     stop: watch::Receiver<bool>,
-    rights: rights::Rules,
+    rights: authorization::Rules,
     beside: Option<Beside>,
 ) -> Result<(), ListenError> {
-    serve_reloadable(backend, listener, tls, limits, stop, rights::SharedRules::new(rights), beside).await
+    serve_reloadable(backend, listener, tls, limits, stop, authorization::SharedRules::new(rights), beside)
+        .await
 }
 
 /// Serves the ports like [`serve`], with rules that the caller can replace at any time.
@@ -151,7 +152,7 @@ pub async fn serve_reloadable(
     tls: Option<&Files>,
     limits: Limits,
     stop: watch::Receiver<bool>,
-    rights: rights::SharedRules,
+    rights: authorization::SharedRules,
     beside: Option<Beside>,
 ) -> Result<(), ListenError> {
     let address = listener.local_addr().map(|a| a.to_string()).unwrap_or_default();
@@ -183,7 +184,7 @@ struct Port {
     limits: Limits,
     node_client: Handle,
     address: String,
-    rights: rights::SharedRules,
+    rights: authorization::SharedRules,
     beside: Option<Beside>,
 }
 
@@ -211,7 +212,7 @@ impl Port {
         let places = Places::of_clients(limits.streams);
         let services = routes(backend.clone(), applied, rights.clone());
         if let Some(beside) = beside {
-            let http = rights::Port::Http { open: shown.is_none() };
+            let http = authorization::Port::Http { open: shown.is_none() };
             let entry = Some(Arc::new(Entry::new(http, rights.clone())));
             let rules = Rules { places: Some(places.clone()), guests: None, entry };
             tokio::spawn(beside(backend, limited(services.clone(), rules)));
@@ -221,7 +222,7 @@ impl Port {
             .add_service(described().build_v1()?)
             .add_service(described().build_v1alpha()?);
         let bounded_listener = BoundedListener::new(listener, "the client port", limits.connections);
-        let entry = Some(Arc::new(Entry::new(rights::Port::Client, rights)));
+        let entry = Some(Arc::new(Entry::new(authorization::Port::Client, rights)));
         let rules = Rules { places: Some(places), guests: Some(bounded_listener.guests()), entry };
         let served = server.add_routes(limited(all.routes(), rules));
         let stopped = async move {

@@ -29,10 +29,10 @@ use crate::{
     },
     model::{
         address::Address,
+        binlog_transaction::Written,
         facts::ServerFacts,
         gtid::GtidSet,
         server::{ClusterId, ServerId},
-        written::Written,
     },
     proto::v1 as pb,
 };

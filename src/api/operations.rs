@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     core::replicated::Change,
-    model::{policy::PromotionRule, words::is_plain},
+    model::{policy::PromotionRule, text::is_plain},
     proto::v1::{self as pb, operations_client::OperationsClient, operations_server},
 };
 

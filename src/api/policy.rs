@@ -173,7 +173,7 @@ fn unit_of(key: &str) -> &'static str {
 }
 
 fn unknown_key<'a>(key: &str, keys: impl Iterator<Item = &'a String>) -> Status {
-    let near = crate::model::near::near(key, keys.cloned());
+    let near = crate::model::suggest::near(key, keys.cloned());
     let hint = if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
     bad_field(key, format!("unknown policy key{hint}"))
 }

@@ -22,7 +22,7 @@ use crate::{
     core::{
         refusal::Refusal,
         replicated::{Change, EventKind, Kind, Outcome, State, command::AckScope, recovery::Waiver},
-        structure::orders::{Cause, OrderStage, quarantine_text},
+        structure::rejoin_tasks::{Cause, OrderStage, quarantine_text},
     },
     model::server::{ClusterId, ServerId},
     proto::v1::{self as pb, acknowledge_request::Scope, recovery_client::RecoveryClient, recovery_server},

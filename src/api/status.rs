@@ -8,7 +8,7 @@ pub use tonic_types::pb::ErrorInfo;
 use tonic_types::{ErrorDetail, RetryInfo, StatusExt as _};
 
 use super::backend::{Failure, GroupTrouble, ServerTrouble};
-use crate::{core::refusal::Refusal, model::words::is_plain, proto::v1 as pb};
+use crate::{core::refusal::Refusal, model::text::is_plain, proto::v1 as pb};
 
 /// The `ErrorInfo` domain of every reason.
 pub const DOMAIN: &str = "quorate";

@@ -13,7 +13,7 @@ use tonic::{
 use super::{
     args::Connect,
     error::{CliError, EXIT_NO_LEADER, EXIT_UNREACHABLE, error_info, is_transport, transport_text},
-    fate::{self, Asked, Fate, is_late, is_unknown},
+    retry::{self, Asked, Fate, is_late, is_unknown},
 };
 use crate::{
     proto::v1::{self as pb, nodes_client::NodesClient},
@@ -137,7 +137,7 @@ impl Session {
                         true => format!("no response within {} ms", time_limit.as_millis()),
                         false => transport_text(&status),
                     };
-                    return Err(fate::unknown(I::FATE, &name, &cause, &self.request_id));
+                    return Err(retry::unknown(I::FATE, &name, &cause, &self.request_id));
                 }
                 Err(status) if is_transport(&status) => {
                     unreachable.push(format!("{name}: {}", transport_text(&status)));

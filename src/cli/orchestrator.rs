@@ -19,7 +19,7 @@ use self::{
     options::Options,
     show::Show,
 };
-use super::{Cli, connect::Session, error::CliError, show::paint::harmless, write_out};
+use super::{Cli, connect::Session, error::CliError, show::style::harmless, write_out};
 use crate::{
     import::config::Config,
     orchestrator::{self, Answer, Asked, Failed},

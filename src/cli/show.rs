@@ -1,15 +1,15 @@
 //! Formats responses as text: trees, tables and sentences. These functions do no I/O.
 
-pub mod fit;
 pub mod group;
+pub mod layout;
 pub mod lists;
-pub mod paint;
 pub mod recovery;
 pub mod servers;
 pub mod status;
+pub mod style;
 pub mod tree;
 
-pub use crate::model::civil::time;
+pub use crate::model::datetime::time;
 use crate::proto::v1 as pb;
 
 /// Returns a cluster's alias, or its id if it has no alias.
@@ -33,10 +33,10 @@ pub fn or_dash(text: &str) -> &str {
 /// padding.
 pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let line = |cells: &mut dyn Iterator<Item = &str>| {
-        let cells: Vec<String> = cells.map(|cell| cell.replace(fit::MARKS, " ")).collect();
-        cells.join(&fit::COLUMN.to_string()) + "\n"
+        let cells: Vec<String> = cells.map(|cell| cell.replace(layout::MARKS, " ")).collect();
+        cells.join(&layout::COLUMN.to_string()) + "\n"
     };
-    let mut text = format!("{}{}", fit::TABLE, line(&mut head.iter().copied()));
+    let mut text = format!("{}{}", layout::TABLE, line(&mut head.iter().copied()));
     for row in rows {
         text.push_str(&line(&mut row.iter().map(String::as_str)));
     }

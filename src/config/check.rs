@@ -1,6 +1,6 @@
 //! Validation of the configuration's values and their combinations, before any socket or directory is opened.
 
-use super::{Config, ConfigError, Place, ServerTls, WithoutLeader, outlets};
+use super::{Config, ConfigError, Place, ServerTls, WithoutLeader, sinks};
 use crate::model::{address::Address, replication_tls::ReplicationTls};
 
 type Checked = Result<(), ConfigError>;
@@ -20,7 +20,7 @@ pub fn check(config: &Config, source: &Place<'_>) -> Checked {
     check_rights(config, source)?;
     check_rights_can_match(config, source)?;
     check_commands(config, source)?;
-    outlets::check(config, source)
+    sinks::check(config, source)
 }
 
 impl Config {

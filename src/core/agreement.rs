@@ -11,8 +11,8 @@ use crate::{
         analysis::{Class, Code, Finding, PrimarySign, Verdict},
         refusal::Refusal,
     },
-    mistake::{Mistake, planted},
     model::server::{ClusterId, ServerId},
+    mutant::{Mutant, is_injected},
 };
 
 /// A verdict with its age at the time of the proposal.
@@ -79,7 +79,7 @@ pub fn agree(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> Result
             }
         }
     }
-    let need = match planted(Mistake::QuorumCountsReporters) {
+    let need = match is_injected(Mutant::QuorumCountsReporters) {
         true => majority(dated_verdicts.len()),
         false => majority(question.voters.len()),
     };
@@ -217,7 +217,9 @@ fn weigh(question: &Question<'_>, dated: &DatedVerdict) -> Result<Option<(Class,
             Ok(Some((*class, *code, false)))
         }
         Finding::Failure { evidence, .. }
-            if !evidence.hard && !evidence.urgent_round_done && !planted(Mistake::UrgentRoundNotAwaited) =>
+            if !evidence.hard
+                && !evidence.urgent_round_done
+                && !is_injected(Mutant::UrgentRoundNotAwaited) =>
         {
             Err("saw only timeouts and has not yet re-probed every server".into())
         }
@@ -241,7 +243,7 @@ fn attend(question: &Question<'_>, dated: &DatedVerdict) -> Result<bool, String>
     {
         return Err("its verdict is for another cluster, epoch or server".into());
     }
-    if dated.age_ms > question.fresh_for_ms && !planted(Mistake::StaleVerdictAccepted) {
+    if dated.age_ms > question.fresh_for_ms && !is_injected(Mutant::StaleVerdictAccepted) {
         return Err(format!("its verdict is {} ms old", dated.age_ms));
     }
     let newest = question.newest.and_then(|all| all.get(&verdict.node));

@@ -2,20 +2,20 @@
 //! own observations. `rows` covers the primary and is the only source of verdicts; `members` covers every
 //! server.
 
-pub mod ailing;
 pub mod checks;
 mod code;
 pub mod commit_stall;
 pub mod derive;
 pub mod lag;
 pub mod members;
+mod messages;
 pub mod observation;
 pub mod orchestrator;
 pub mod problem;
 pub mod receiver;
-pub mod replica_sign;
+pub mod repairable;
+pub mod replica_evidence;
 pub mod rows;
-mod sentences;
 pub mod sources;
 pub mod unrepaired;
 

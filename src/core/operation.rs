@@ -1,7 +1,7 @@
 //! Operations that change servers. A failover or switchover is run by the state machine in [`promotion`]. All
 //! other work is a [`sequence`] of steps, each of which needs a valid authorization ([`warrant`]).
 
+pub mod authorization;
 pub mod promotion;
 pub mod sequence;
 pub mod stages;
-pub mod warrant;

@@ -3,19 +3,19 @@
 
 pub mod applied;
 pub mod arrange;
+pub mod canary;
 pub mod choose;
 pub mod durability;
 pub mod events;
-pub mod marks;
-pub mod mend;
-pub mod next;
+pub mod external_change;
+pub mod next_candidate;
 pub mod outage;
-pub mod outside;
-pub mod place;
+pub mod placement;
 pub mod preview;
 pub mod rejoin;
+pub mod repair;
 pub mod revoked;
 pub mod second_step;
 pub mod starved;
-pub mod witness;
+pub mod watermarks;
 pub mod write_probe;

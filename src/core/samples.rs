@@ -7,11 +7,11 @@ use crate::{
     core::{
         agreement::DatedVerdict,
         analysis::{Class, Code, Evidence, Finding, PrimarySign, ReplicaSign, Verdict},
-        plan::marks::{Marks, Remembered},
+        plan::watermarks::{Marks, Remembered},
         replicated::recovery::{Kind, Phase, Recovery},
         structure::{
             Cluster, Member, MemberState,
-            orders::{Cause, OrderStage, StandingOrder},
+            rejoin_tasks::{Cause, OrderStage, StandingOrder},
         },
     },
     model::{

@@ -1,21 +1,21 @@
 //! A step, which is one action on one server, and its possible results.
 
-mod chore;
+mod server_command;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::chore::Chore;
+pub use self::server_command::Chore;
 use crate::{
     core::structure::{Member, Target},
     model::{
         address::Address,
-        claim::Claim,
         facts::{SemiSync, ServerFacts},
         gtid::GtidSet,
+        inventory::ScheduledEvent,
+        ownership::Claim,
         policy::Policy,
-        routine::ScheduledEvent,
     },
 };
 

@@ -2,11 +2,11 @@
 //! because it is unreachable.
 
 pub mod boot_settings;
-pub mod care;
 pub mod desired;
 pub mod listing;
-pub mod orders;
+pub mod ownership;
 pub mod recognise;
+pub mod rejoin_tasks;
 pub mod starts;
 
 use std::{

@@ -9,18 +9,18 @@ mod delay;
 mod errant;
 mod events;
 mod fence;
-mod mark;
+mod ownership;
 mod persist;
-mod place;
 mod point;
+mod pseudo_gtid;
 mod purge;
 mod rebuild;
 mod receiver;
 mod semi_sync;
+mod server_command;
 mod sessions;
 mod skip;
 mod source;
-mod tend;
 mod verify;
 mod write_probe;
 
@@ -62,9 +62,9 @@ async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEnd, StepEnd>
         Action::MakeWritable { must_hold } => fence::make_writable(run, must_hold).await,
         Action::MakeReadOnly { lock_wait_s } => fence::make_read_only(run, *lock_wait_s).await,
         Action::VerifyWrite { recovery, epoch } => verify::write(run, recovery, *epoch).await,
-        Action::Mark { claim: marker, instead_of } => mark::mark(run, marker.as_ref(), instead_of).await,
+        Action::Mark { claim: marker, instead_of } => ownership::mark(run, marker.as_ref(), instead_of).await,
         Action::EnableEvents { events } => events::enable(run, events).await,
-        Action::Tend(command) => tend::tend(run, command).await,
+        Action::Tend(command) => server_command::tend(run, command).await,
         Action::ListBlockers { older_than_ms } => sessions::list_blockers(run, *older_than_ms).await,
         Action::KillWriters => sessions::kill_writers(run).await,
         Action::KillPredecessors => sessions::kill_predecessors(run).await,

@@ -6,16 +6,17 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    ExecutorOptions, Permit, Pulse, opening,
-    slot::{self, Lent},
+    ExecutorOptions, Permit, Pulse,
+    session_cache::{self, Lent},
+    write_blockers,
 };
 use crate::{
     core::{
         step::{Action, Step, StepEnd, StepReport},
         structure::Target,
     },
-    mistake::{Mistake, planted},
     model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
+    mutant::{Mutant, is_injected},
     session::{Answer, Profile, ReadError, ResultSet, SessionError, identity_condition, lacks_privilege},
 };
 
@@ -252,11 +253,11 @@ impl<'a> Run<'a> {
         sql += &facts_sql;
         if self.asks_for_opening() {
             sql += "; ";
-            sql += &opening::question(self.flavor());
+            sql += &write_blockers::question(self.flavor());
         }
         let mut response = self.send(&sql).await?;
         if self.asks_for_opening() {
-            self.held_off = opening::take(&mut response);
+            self.held_off = write_blockers::take(&mut response);
         }
         let Answer { mut sets, error } = response;
         match error {
@@ -333,7 +334,7 @@ impl<'a> Run<'a> {
             let timeout_s = (self.left() + Duration::from_secs(1)).as_secs_f64();
             preamble.push(format!("SET SESSION max_statement_time={timeout_s:.3}"));
         }
-        let condition = match planted(Mistake::IdentityNotChecked) {
+        let condition = match is_injected(Mutant::IdentityNotChecked) {
             true => "TRUE".to_owned(),
             false => identity_condition(&self.target.identity),
         };
@@ -357,7 +358,7 @@ impl<'a> Run<'a> {
 
     /// Sends one round trip, if the permit is still valid and the deadline has not passed.
     async fn send(&mut self, sql: &str) -> Result<Answer, StepEnd> {
-        if let Some(reason) = slot::void(self.permit, self.pulse) {
+        if let Some(reason) = session_cache::void(self.permit, self.pulse) {
             return Err(self.refuse(reason));
         }
         let within = self.left();

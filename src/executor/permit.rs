@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::mistake::{Mistake, planted};
+use crate::mutant::{Mutant, is_injected};
 
 /// A reference to the committed decision that allows a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +39,6 @@ impl Permit {
 
     /// Returns whether the permit has not expired at `now`.
     pub fn holds(&self, now: Instant) -> bool {
-        now < self.expires || planted(Mistake::PermitNotChecked)
+        now < self.expires || is_injected(Mutant::PermitNotChecked)
     }
 }

@@ -13,7 +13,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{ExecutorOptions, NOT_POISONED, Permit, Pulse, batch::GUARD_RAISES, slot};
+use super::{ExecutorOptions, NOT_POISONED, Permit, Pulse, batch::GUARD_RAISES, session_cache};
 use crate::{
     core::{
         step::{StepEnd, StepReport},
@@ -152,7 +152,7 @@ impl WriteProbe<'_> {
         allowed: &str,
         statements: &str,
     ) -> Result<StepEnd, SessionError> {
-        if let Some(why) = slot::void(self.permit, self.pulse) {
+        if let Some(why) = session_cache::void(self.permit, self.pulse) {
             return Ok(postponed(why));
         }
         let identity = identity_condition(&self.target.identity);

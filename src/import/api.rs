@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Downtime, State, server};
 use crate::{
-    model::civil,
+    model::datetime,
     wire::http::{Answer, Ask, ask},
 };
 
@@ -34,7 +34,7 @@ pub async fn read(url: &str) -> Result<State, String> {
             state.datacenters.insert(address.clone(), datacenter);
         }
         if instance["IsDowntimed"] == true
-            && let Some(until_s) = civil::seconds(&text(&instance, "DowntimeEndTimestamp"))
+            && let Some(until_s) = datetime::seconds(&text(&instance, "DowntimeEndTimestamp"))
         {
             let (owner, reason) = (text(&instance, "DowntimeOwner"), text(&instance, "DowntimeReason"));
             state.downtimes.push(Downtime { server: address.clone(), owner, reason, until_s });

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use super::{Downtime, State, server, sqlite::Database};
 use crate::{
-    model::{address::Address, civil},
+    model::{address::Address, datetime},
     session::{Account, Purpose, Session, SessionOptions},
 };
 
@@ -125,7 +125,7 @@ fn join(tables: &Tables) -> State {
     let active = downtimes.iter().filter(|row| row.get(2).is_some_and(|active| active == "1"));
     let downtime = |row: &Vec<String>| {
         let [_, _, _, until, owner, reason] = &row[..] else { return None };
-        let until_s = until.parse().ok().or_else(|| civil::seconds(until))?;
+        let until_s = until.parse().ok().or_else(|| datetime::seconds(until))?;
         Some(Downtime { server: server_of(row)?, owner: owner.clone(), reason: reason.clone(), until_s })
     };
     state.downtimes = active.filter_map(downtime).collect();

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::words::tame;
+use super::text::tame;
 
 /// A network address. The host may be a name, which is resolved again for each connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,7 +59,7 @@ impl Address {
 const HOST_MAX: usize = 255;
 
 fn is_of_host(c: char) -> bool {
-    super::words::is_plain(c) && !c.is_whitespace() && !matches!(c, '/' | '@' | '[' | ']')
+    super::text::is_plain(c) && !c.is_whitespace() && !matches!(c, '/' | '@' | '[' | ']')
 }
 
 impl fmt::Display for Address {

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     address::Address,
-    claim::Claim,
     gtid::GtidSet,
+    inventory::Routine,
     lag::LagBy,
-    routine::Routine,
+    ownership::Claim,
     server::{Alliance, Identity, Version},
 };
 

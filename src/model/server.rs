@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::{address::Address, words::tame};
+use super::{address::Address, text::tame};
 
 /// The two kinds of server that Quorate supports. They share the client protocol, but their replication
 /// differs.

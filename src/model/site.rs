@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::words::tame;
+use super::text::tame;
 
 /// The longest name of a datacenter or region.
 const NAME_MAX: usize = 100;

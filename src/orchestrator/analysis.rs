@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::{
     clusters::info,
-    fleet,
     instance::{Threads, errant, is_fresh, key, now_ms, timestamp},
+    lookup,
 };
 use crate::{model::server::names_a_binlog_server, proto::v1 as pb};
 
@@ -26,7 +26,7 @@ pub fn of(cluster: &pb::Cluster, server: Option<&str>) -> Vec<Value> {
 /// Returns the server that a problem concerns, or the primary for a problem of the whole cluster.
 fn subject(cluster: &pb::Cluster, problem: &pb::Problem) -> String {
     match problem.server.as_str() {
-        "" => fleet::name(cluster),
+        "" => lookup::name(cluster),
         server => server.to_owned(),
     }
 }
@@ -35,7 +35,7 @@ fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
     let server = subject(cluster, problem);
     let member = cluster.members.iter().find(|member| member.address == server);
     let replicas: Vec<&pb::Member> =
-        member.map(|member| fleet::replicas(cluster, member).collect()).unwrap_or_default();
+        member.map(|member| lookup::replicas(cluster, member).collect()).unwrap_or_default();
     let keys: Vec<Value> = replicas.iter().map(|replica| key(&replica.address)).collect();
     let count = |predicate: &dyn Fn(&pb::Member) -> bool| {
         replicas.iter().filter(|replica| predicate(replica)).count()
@@ -55,7 +55,7 @@ fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
         "AnalyzedInstanceRegion": member.map_or("", |member| &member.region),
         "AnalyzedInstancePhysicalEnvironment": "",
         "IsMaster": server == cluster.primary,
-        "IsCoMaster": member.is_some_and(|member| fleet::in_ring(cluster).contains(&member.server.as_str())),
+        "IsCoMaster": member.is_some_and(|member| lookup::in_ring(cluster).contains(&member.server.as_str())),
         "IsReplicationGroupMember": false,
         "LastCheckValid": member.is_some_and(is_fresh),
         "LastCheckPartialSuccess": false,

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use super::{
     analysis,
-    asked::Asked,
-    done::{Answer, Told},
-    fleet::{self, Server},
     group::{Failed, Group, ask},
     instance::{self, Threads, is_fresh},
+    lookup::{self, Server},
+    request::Asked,
+    response::{Answer, Told},
     tree::{self, Form},
     wait,
 };
@@ -21,7 +21,7 @@ const OF_EACH: usize = 2;
 pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
     let (endpoint, parts) = request.route();
     let result = match (endpoint, &parts[..]) {
-        ("clusters", []) => of_all(group, |all| all.iter().map(fleet::name).collect()).await,
+        ("clusters", []) => of_all(group, |all| all.iter().map(lookup::name).collect()).await,
         ("clusters-info", []) => of_all(group, |all| all.iter().map(info).collect()).await,
         ("masters", []) => of_all(group, |all| all.iter().filter_map(writable_primary).collect()).await,
         ("all-instances", []) => search(group, "").await,
@@ -39,14 +39,14 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
         ("cluster", [hint] | ["alias", hint]) => members(group, hint, |_, _| true).await,
         ("cluster", ["instance", host, port]) => whole_of(group, host, port).await,
         ("cluster-info", [hint] | ["alias", hint]) => {
-            fleet::cluster(group, hint).await.and_then(|cluster| Answer::plain(info(&cluster)))
+            lookup::cluster(group, hint).await.and_then(|cluster| Answer::plain(info(&cluster)))
         }
         ("cluster-osc-replicas", [hint]) => schema_replicas(group, hint).await,
         ("master", [hint]) => primary(group, hint).await,
         ("instance", [host, port]) => {
-            fleet::server(group, host, port).await.and_then(|server| Answer::plain(one(&server)))
+            lookup::server(group, host, port).await.and_then(|server| Answer::plain(one(&server)))
         }
-        ("instance-replicas", [host, port]) => fleet::server(group, host, port)
+        ("instance-replicas", [host, port]) => lookup::server(group, host, port)
             .await
             .and_then(|server| Answer::plain(instance::list(&server.cluster, server.replicas()))),
         ("topology" | "topology-tabulated" | "topology-tags", [..]) => {
@@ -54,7 +54,7 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
         }
         ("replication-analysis", []) => analyses(group, None, None).await,
         ("replication-analysis", [hint]) => analyses(group, Some(hint), None).await,
-        ("replication-analysis", ["instance", host, port]) => match fleet::server(group, host, port).await {
+        ("replication-analysis", ["instance", host, port]) => match lookup::server(group, host, port).await {
             Ok(server) => analyses(group, Some(server.address()), Some(server.address())).await,
             Err(unknown) => Err(unknown),
         },
@@ -64,11 +64,11 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
         ("locate-gtid-errant", [host, port]) => errant_binlogs(group, host, port).await,
         ("find", []) => find(group, request.said("pattern")).await,
         ("lost-in-recovery", []) => members(group, "", is_lost).await,
-        ("instance-status", [host, port]) => fleet::server(group, host, port)
+        ("instance-status", [host, port]) => lookup::server(group, host, port)
             .await
             .and_then(|server| Answer::plain(tree::status(&server.cluster, server.member()))),
         ("master-pos-wait", [host, port, position]) => wait_for_position(group, (host, port), position).await,
-        ("resolve", [host, port]) => fleet::server(group, host, port)
+        ("resolve", [host, port]) => lookup::server(group, host, port)
             .await
             .and_then(|server| Answer::done("Instance resolved", instance::key(server.address()))),
         _ => return None,
@@ -82,14 +82,14 @@ pub fn one(server: &Server) -> Value {
 }
 
 async fn of_all(group: &dyn Group, render: impl FnOnce(&[pb::Cluster]) -> Value) -> Told {
-    Answer::plain(render(&fleet::all(group).await?))
+    Answer::plain(render(&lookup::all(group).await?))
 }
 
 /// Lists the matching servers of one cluster, or of all clusters if `hint` is empty.
 async fn members(group: &dyn Group, hint: &str, matches: impl Fn(&pb::Cluster, &pb::Member) -> bool) -> Told {
     let clusters = match hint {
-        "" => fleet::all(group).await?,
-        hint => vec![fleet::cluster(group, hint).await?],
+        "" => lookup::all(group).await?,
+        hint => vec![lookup::cluster(group, hint).await?],
     };
     let instances = clusters.iter().flat_map(|cluster| {
         instance::list(cluster, cluster.members.iter().filter(|member| matches(cluster, member)))
@@ -107,13 +107,13 @@ fn is_lost(cluster: &pb::Cluster, member: &pb::Member) -> bool {
 
 /// Lists the servers whose `HOST:PORT` matches a regular expression.
 async fn find(group: &dyn Group, pattern: &str) -> Told {
-    let pattern = fleet::pattern(pattern)?;
+    let pattern = lookup::pattern(pattern)?;
     members(group, "", |_, member| pattern.is_match(&member.address)).await
 }
 
 /// Lists the binlogs of a server that hold its errant transactions.
 async fn errant_binlogs(group: &dyn Group, host: &str, port: &str) -> Told {
-    let server = fleet::server(group, host, port).await?.address().to_owned();
+    let server = lookup::server(group, host, port).await?.address().to_owned();
     let errant = ask(group, pb::ListErrantRequest { server: server.clone(), stale: false }).await?;
     if errant.set.is_empty() {
         return Err(Failed::invalid(format!("locate-errant-gtid: no errant-gtid on {server}")));
@@ -130,7 +130,7 @@ async fn errant_binlogs(group: &dyn Group, host: &str, port: &str) -> Told {
 }
 
 async fn wait_for_position(group: &dyn Group, (host, port): (&str, &str), position: &str) -> Told {
-    let server = fleet::server(group, host, port).await?;
+    let server = lookup::server(group, host, port).await?;
     wait::until_applied(group, server.address(), position).await?;
     Answer::done(format!("{} has reached {position}", server.address()), instance::key(server.address()))
 }
@@ -140,7 +140,7 @@ fn has_problem(member: &pb::Member) -> bool {
 }
 
 async fn whole_of(group: &dyn Group, host: &str, port: &str) -> Told {
-    let server = fleet::server(group, host, port).await?;
+    let server = lookup::server(group, host, port).await?;
     Answer::plain(instance::list(&server.cluster, &server.cluster.members))
 }
 
@@ -150,7 +150,7 @@ async fn search(group: &dyn Group, text: &str) -> Told {
     let matches = |cluster: &pb::Cluster, member: &pb::Member| {
         let names = [&member.address, &member.version, &cluster.alias];
         names.into_iter().any(|name| name.contains(text))
-            || fleet::name(cluster).contains(text)
+            || lookup::name(cluster).contains(text)
             || member.server_id.to_string() == text
     };
     let mut found = members(group, "", matches).await?;
@@ -170,8 +170,8 @@ pub fn info(cluster: &pb::Cluster) -> Value {
     });
     let lag = cluster.members.iter().filter_map(|member| member.live.as_ref()?.lag_s).max();
     json!({
-        "ClusterName": fleet::name(cluster),
-        "ClusterAlias": fleet::alias(cluster),
+        "ClusterName": lookup::name(cluster),
+        "ClusterAlias": lookup::alias(cluster),
         "ClusterDomain": cluster.tags.get("domain").map_or("", String::as_str),
         "CountInstances": cluster.members.len(),
         "HeuristicLag": lag.unwrap_or_default(),
@@ -187,18 +187,18 @@ fn writable_primary(cluster: &pb::Cluster) -> Option<Value> {
 }
 
 async fn primary(group: &dyn Group, hint: &str) -> Told {
-    let cluster = fleet::cluster(group, hint).await?;
+    let cluster = lookup::cluster(group, hint).await?;
     let primary = cluster.members.iter().find(|member| member.server == cluster.primary_server);
     let primary = primary
-        .ok_or_else(|| Failed::unknown(format!("{} has no single primary", fleet::alias(&cluster))))?;
+        .ok_or_else(|| Failed::unknown(format!("{} has no single primary", lookup::alias(&cluster))))?;
     Answer::plain(instance::of(&cluster, primary))
 }
 
 /// Lists the replicas whose lag an online schema change should throttle on: the intermediate sources with the
 /// most replicas, some of their replicas, some third-tier replicas, and some leaf replicas of the primary.
 async fn schema_replicas(group: &dyn Group, hint: &str) -> Told {
-    let cluster = fleet::cluster(group, hint).await?;
-    let replica_count = |member: &pb::Member| fleet::replicas(&cluster, member).count();
+    let cluster = lookup::cluster(group, hint).await?;
+    let replica_count = |member: &pb::Member| lookup::replicas(&cluster, member).count();
     let reachable_at = |depth: u32| cluster.members.iter().filter(move |m| m.depth == depth && is_fresh(m));
     let mut intermediates: Vec<&pb::Member> =
         reachable_at(1).filter(|member| replica_count(member) > 0).collect();
@@ -206,7 +206,7 @@ async fn schema_replicas(group: &dyn Group, hint: &str) -> Told {
     intermediates.truncate(OF_EACH);
     let share = if intermediates.len() == 1 { OF_EACH } else { 1 };
     let second_tier = intermediates.iter().flat_map(|source| {
-        fleet::replicas(&cluster, source).filter(|replica| is_fresh(replica)).take(share).collect::<Vec<_>>()
+        lookup::replicas(&cluster, source).filter(|replica| is_fresh(replica)).take(share).collect::<Vec<_>>()
     });
     let mut chosen: Vec<&pb::Member> = intermediates.iter().copied().chain(second_tier).collect();
     chosen.extend(reachable_at(3).take(OF_EACH));
@@ -221,17 +221,17 @@ async fn topology(group: &dyn Group, endpoint: &str, parts: &[&str]) -> Told {
         _ => Form::Plain,
     };
     let cluster = match parts {
-        [hint] => fleet::cluster(group, hint).await?,
-        [host, port] => fleet::server(group, host, port).await?.cluster,
+        [hint] => lookup::cluster(group, hint).await?,
+        [host, port] => lookup::server(group, host, port).await?.cluster,
         _ => return Err(Failed::invalid("the cluster is missing; name a cluster or one of its servers")),
     };
-    Answer::done(format!("Topology for cluster {}", fleet::name(&cluster)), tree::text(&cluster, form))
+    Answer::done(format!("Topology for cluster {}", lookup::name(&cluster)), tree::text(&cluster, form))
 }
 
 async fn analyses(group: &dyn Group, hint: Option<&str>, server: Option<&str>) -> Told {
     let clusters = match hint {
-        None => fleet::all(group).await?,
-        Some(hint) => vec![fleet::cluster(group, hint).await?],
+        None => lookup::all(group).await?,
+        Some(hint) => vec![lookup::cluster(group, hint).await?],
     };
     let found = clusters.iter().flat_map(|cluster| analysis::of(cluster, server));
     Answer::done("Analysis", found.collect::<Vec<_>>())
@@ -239,8 +239,8 @@ async fn analyses(group: &dyn Group, hint: Option<&str>, server: Option<&str>) -
 
 /// Checks whether a server could replicate from another, by planning the move without running it.
 async fn can_follow(group: &dyn Group, replica: (&str, &str), source: (&str, &str)) -> Told {
-    let server = fleet::server(group, replica.0, replica.1).await?;
-    let target = fleet::server(group, source.0, source.1).await?;
+    let server = lookup::server(group, replica.0, replica.1).await?;
+    let target = lookup::server(group, source.0, source.1).await?;
     let key = instance::key(target.address());
     if server.member().source_server != target.member().server || !Threads::of(server.member()).run() {
         super::moves::plan_below(group, server.address(), target.address()).await?;

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use super::{
-    asked::Asked,
-    done::{Answer, Told},
-    fleet,
     group::{Failed, Group, ask},
     instance::{key, timestamp},
+    lookup,
+    request::Asked,
+    response::{Answer, Told},
 };
 use crate::proto::v1 as pb;
 
@@ -96,7 +96,7 @@ async fn recoveries(
     let page = page_of(page)?;
     let cluster = match cluster {
         "" => String::new(),
-        hint => fleet::cluster(group, hint).await?.cluster,
+        hint => lookup::cluster(group, hint).await?.cluster,
     };
     let request = pb::ListRecoveriesRequest { cluster, limit: RECOVERIES_MAX, ..Default::default() };
     let records = ask(group, request).await?.recoveries;
@@ -170,14 +170,14 @@ async fn steps(group: &dyn Group, id: &str) -> Told {
 
 async fn blocked(group: &dyn Group, cluster: &str) -> Told {
     let clusters = match cluster {
-        "" => fleet::all(group).await?,
-        hint => vec![fleet::cluster(group, hint).await?],
+        "" => lookup::all(group).await?,
+        hint => vec![lookup::cluster(group, hint).await?],
     };
     let entries = clusters.iter().flat_map(|cluster| {
         cluster.blocks.iter().map(|block| {
             json!({
-                "FailedInstanceKey": key(&fleet::name(cluster)),
-                "ClusterName": fleet::name(cluster),
+                "FailedInstanceKey": key(&lookup::name(cluster)),
+                "ClusterName": lookup::name(cluster),
                 "Analysis": "",
                 "LastBlockedTimestamp": "",
                 "BlockingRecoveryId": block.recovery,

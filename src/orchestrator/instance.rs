@@ -5,9 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use super::fleet;
+use super::lookup;
 use crate::{
-    model::{address::Address, civil, filters::ALIAS_TAG},
+    model::{address::Address, datetime, filters::ALIAS_TAG},
     proto::v1 as pb,
 };
 
@@ -22,7 +22,7 @@ pub fn key(address: &str) -> Value {
 pub fn timestamp(unix_ms: u64) -> String {
     match unix_ms {
         0 => String::new(),
-        _ => civil::time(unix_ms).chars().take(19).collect(),
+        _ => datetime::time(unix_ms).chars().take(19).collect(),
     }
 }
 
@@ -102,7 +102,7 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
     let is_mariadb = cluster.flavor == "mariadb";
     let is_primary = member.role() == pb::Role::Primary;
     let lag = live.lag_s.filter(|_| !is_primary);
-    let replicas: Vec<Value> = sorted(fleet::replicas(cluster, member));
+    let replicas: Vec<Value> = sorted(lookup::replicas(cluster, member));
     let seen_ms = member.live.as_ref().map_or(0, |live| now_ms().saturating_sub(live.age_ms));
     let downtime = downtime(cluster, member);
     let downtime = downtime.as_ref();
@@ -139,13 +139,13 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
         "GtidErrant": super::errant::of(cluster, member),
         "SlaveHosts": replicas,
         "Replicas": replicas,
-        "ClusterName": fleet::name(cluster),
+        "ClusterName": lookup::name(cluster),
         "SuggestedClusterAlias": cluster.alias,
         "DataCenter": member.datacenter,
         "Region": member.region,
         "PhysicalEnvironment": "",
         "ReplicationDepth": member.depth,
-        "IsCoMaster": fleet::in_ring(cluster).contains(&member.server.as_str()),
+        "IsCoMaster": lookup::in_ring(cluster).contains(&member.server.as_str()),
         "HasReplicationCredentials": true,
         "ReplicationCredentialsAvailable": false,
         "AllowTLS": false,

@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::{
-    asked::Asked,
-    done::{Answer, Told},
-    fleet,
     group::{Failed, Group, ask},
     instance::key,
+    lookup,
+    request::Asked,
+    response::{Answer, Told},
     settings::duration_ms,
 };
 use crate::proto::v1 as pb;
@@ -49,7 +49,7 @@ async fn lock_of(
     host: &str,
     port: &str,
 ) -> Result<(String, Option<pb::ServerLock>), Failed> {
-    let address = fleet::server(group, host, port).await?.address().to_owned();
+    let address = lookup::server(group, host, port).await?.address().to_owned();
     let lock = locks(group).await?.into_iter().find(|lock| lock.address == address);
     Ok((address, lock))
 }
@@ -61,7 +61,7 @@ async fn begin(
     duration: &str,
 ) -> Told {
     let for_ms = duration_ms(duration)?;
-    let address = fleet::server(group, host, port).await?.address().to_owned();
+    let address = lookup::server(group, host, port).await?.address().to_owned();
     let (server, by, why) = (address.clone(), by.to_owned(), why.to_owned());
     let request = pb::SetServerLockRequest { server, for_ms, why, by, ..Default::default() };
     match ask(group, request.clone()).await {

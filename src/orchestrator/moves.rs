@@ -1,11 +1,11 @@
 //! Endpoints that move replicas or run a command on one server. They are translated into `Arrange` requests.
 
 use super::{
-    asked::Asked,
-    done::{Answer, Told},
-    fleet::{self, Server},
     group::{Failed, Group, ask},
     instance,
+    lookup::{self, Server},
+    request::Asked,
+    response::{Answer, Told},
     wait::{as_now, fulfil},
 };
 use crate::proto::v1::{
@@ -95,7 +95,7 @@ fn of_one(endpoint: &str, arguments: &[&str]) -> Option<One> {
 }
 
 async fn change(group: &dyn Group, host_port: (&str, &str), action: &One, pattern: &str) -> Told {
-    let server = fleet::server(group, host_port.0, host_port.1).await?;
+    let server = lookup::server(group, host_port.0, host_port.1).await?;
     let address = server.address().to_owned();
     is_new(&server, action)?;
     let is_primary = address == server.cluster.primary;
@@ -120,7 +120,7 @@ async fn change(group: &dyn Group, host_port: (&str, &str), action: &One, patter
         One::Regroup => return regroup(group, &server).await,
         One::Siblings => return take_siblings(group, &server).await,
         One::Swap if server.member().source == server.cluster.primary => {
-            return super::roles::take_over_from(group, &server).await;
+            return super::failover::take_over_from(group, &server).await;
         }
         One::Swap => Wish::Swap(address.clone()),
         // Scripts send this to every server in turn, so a request for a replica must not change the primary's
@@ -164,7 +164,7 @@ fn is_new(server: &Server, action: &One) -> Result<(), Failed> {
         One::Tend(Want::RebuildErrant(_)) if instance::errant(member).is_empty() => {
             format!("gtid-errant-reset-master will not operate on {address}: it holds no errant GTID")
         }
-        One::Tend(Want::Pair(_)) if fleet::in_ring(&server.cluster).contains(&member.server.as_str()) => {
+        One::Tend(Want::Pair(_)) if lookup::in_ring(&server.cluster).contains(&member.server.as_str()) => {
             format!("instance {address} is already co master of {}", member.source)
         }
         _ => return Ok(()),
@@ -174,7 +174,7 @@ fn is_new(server: &Server, action: &One) -> Result<(), Failed> {
 
 /// Returns the addresses of a server's replicas that match a regular expression.
 fn replicas(server: &Server, pattern: &str) -> Result<Vec<String>, Failed> {
-    let pattern = fleet::pattern(pattern)?;
+    let pattern = lookup::pattern(pattern)?;
     Ok(server
         .replicas()
         .map(|replica| replica.address.clone())
@@ -201,8 +201,8 @@ fn below(servers: Vec<String>, target: &str) -> Wish {
 }
 
 async fn relocate(group: &dyn Group, replica: (&str, &str), target: (&str, &str)) -> Told {
-    let server = fleet::server(group, replica.0, replica.1).await?;
-    let target = fleet::server(group, target.0, target.1).await?;
+    let server = lookup::server(group, replica.0, replica.1).await?;
+    let target = lookup::server(group, target.0, target.1).await?;
     let address = server.address();
     fulfil(group, below(vec![address.to_owned()], target.address())).await?;
     let message = format!("Instance {address} relocated below {}", target.address());
@@ -216,8 +216,8 @@ pub async fn plan_below(group: &dyn Group, server: &str, target: &str) -> Result
 }
 
 async fn relocate_replicas(group: &dyn Group, of: (&str, &str), target: (&str, &str), pattern: &str) -> Told {
-    let server = fleet::server(group, of.0, of.1).await?;
-    let target = fleet::server(group, target.0, target.1).await?;
+    let server = lookup::server(group, of.0, of.1).await?;
+    let target = lookup::server(group, target.0, target.1).await?;
     let mut servers = replicas(&server, pattern)?;
     servers.retain(|replica| replica != target.address());
     if servers.is_empty() {
@@ -259,7 +259,7 @@ async fn regroup(group: &dyn Group, server: &Server) -> Told {
 
 /// Names the replica that would replace a server.
 async fn candidate(group: &dyn Group, host: &str, port: &str) -> Told {
-    let server = fleet::server(group, host, port).await?;
+    let server = lookup::server(group, host, port).await?;
     let best = if server.address() == server.cluster.primary {
         ask(group, pb::GetPlanRequest { cluster: server.cluster.cluster.clone(), stale: false })
             .await?
@@ -283,7 +283,7 @@ async fn candidate(group: &dyn Group, host: &str, port: &str) -> Told {
 /// Runs a move of several replicas and returns those that were moved.
 async fn many(group: &dyn Group, request: Wish) -> Told {
     let operation = fulfil(group, request).await?;
-    let cluster = fleet::cluster(group, &operation.cluster).await?;
+    let cluster = lookup::cluster(group, &operation.cluster).await?;
     let is_moved = |member: &&pb::Member| operation.jobs.iter().any(|job| job.server == member.address);
     let moved = instance::list(&cluster, cluster.members.iter().filter(is_moved));
     Answer::done(format!("Moved {} replicas", moved.len()), moved)

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{
-    asked::Asked,
-    done::{Answer, Told},
     group::{Failed, Group, ask},
+    request::Asked,
+    response::{Answer, Told},
 };
 use crate::{model::address::Address, proto::v1 as pb};
 

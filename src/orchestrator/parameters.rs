@@ -1,6 +1,6 @@
 //! The query parameters of each endpoint. Any other parameter is refused, because the caller expects it to have an effect.
 
-use super::{asked::Asked, group::Failed};
+use super::{group::Failed, request::Asked};
 
 /// jQuery appends this parameter to defeat caches. Responses are never cached, so it is always honoured.
 const CACHE_BUSTER: &str = "_";

@@ -3,10 +3,10 @@
 use serde_json::{Map, Value, json};
 
 use super::{
-    asked::Asked,
-    done::{Answer, Told},
-    fleet,
     group::{Failed, Group, ask},
+    lookup,
+    request::Asked,
+    response::{Answer, Told},
 };
 use crate::proto::v1 as pb;
 
@@ -63,7 +63,7 @@ async fn filters(group: &dyn Group) -> Told {
 /// Checks only that a key-value store is configured, because the leader keeps the stores up to date.
 async fn stores(group: &dyn Group, hint: Option<&str>) -> Told {
     if let Some(hint) = hint {
-        fleet::cluster(group, hint).await?;
+        lookup::cluster(group, hint).await?;
     }
     match destinations(&read(group, "").await?).any(|to| to.get("store").is_some()) {
         true => Answer::done("The leader keeps the stores in policy `sinks` current", json!([])),

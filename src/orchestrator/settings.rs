@@ -4,13 +4,13 @@
 use serde_json::{Value, json};
 
 use super::{
-    asked::Asked,
     clusters::one,
-    done::{Answer, Told},
-    fleet,
     group::{Failed, Group, ask},
     history::RECOVERIES_MAX,
     instance::{self, key, now_ms, timestamp},
+    lookup,
+    request::Asked,
+    response::{Answer, Told},
     wait,
 };
 use crate::proto::v1::{self as pb, acknowledge_request::Scope};
@@ -39,9 +39,9 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
         ("register-candidate", [host, port, rule]) => register(group, (host, port), rule).await,
         ("bulk-promotion-rules", []) => rules(group).await,
         ("ack-recovery", ["cluster", hint] | ["cluster", "alias", hint]) => {
-            match fleet::cluster(group, hint).await {
+            match lookup::cluster(group, hint).await {
                 Ok(cluster) => {
-                    let name = fleet::name(&cluster);
+                    let name = lookup::name(&cluster);
                     acknowledge(group, Scope::Cluster(cluster.cluster), request, json!(name)).await
                 }
                 Err(unknown) => Err(unknown),
@@ -69,10 +69,10 @@ async fn discover(group: &dyn Group, host: &str, port: &str) -> Told {
     let found = ask(group, pb::DiscoverRequest { address: address.clone(), ..Default::default() }).await?;
     // The server may be registered under another address that it reports. In that case, return the cluster's
     // primary.
-    let server = match fleet::server_at(group, &address).await {
+    let server = match lookup::server_at(group, &address).await {
         Err(_) => {
-            let cluster = fleet::cluster(group, &found.cluster).await?;
-            fleet::server_at(group, &fleet::name(&cluster)).await?
+            let cluster = lookup::cluster(group, &found.cluster).await?;
+            lookup::server_at(group, &lookup::name(&cluster)).await?
         }
         found => found?,
     };
@@ -80,22 +80,22 @@ async fn discover(group: &dyn Group, host: &str, port: &str) -> Told {
 }
 
 async fn forget(group: &dyn Group, host: &str, port: &str) -> Told {
-    let server = fleet::server(group, host, port).await?;
+    let server = lookup::server(group, host, port).await?;
     let address = server.address();
     ask(group, pb::ForgetServerRequest { server: address.to_owned(), ..Default::default() }).await?;
     Answer::done(format!("Instance forgotten: {address}"), key(address))
 }
 
 async fn forget_cluster(group: &dyn Group, hint: &str) -> Told {
-    let cluster = fleet::cluster(group, hint).await?;
-    let name = fleet::name(&cluster);
+    let cluster = lookup::cluster(group, hint).await?;
+    let name = lookup::name(&cluster);
     ask(group, pb::ForgetClusterRequest { cluster: cluster.cluster, ..Default::default() }).await?;
     Answer::done(format!("Cluster forgotten: {name}"), Value::Null)
 }
 
 async fn set_alias(group: &dyn Group, cluster: &str, alias: &str) -> Told {
-    let cluster = fleet::cluster(group, cluster).await?;
-    let (name, alias) = (fleet::name(&cluster), alias.to_owned());
+    let cluster = lookup::cluster(group, cluster).await?;
+    let (name, alias) = (lookup::name(&cluster), alias.to_owned());
     let text = format!("Cluster {name} now has alias '{alias}'");
     ask(group, pb::SetAliasRequest { cluster: cluster.cluster, alias, ..Default::default() }).await?;
     Answer::done(text, Value::Null)
@@ -103,7 +103,7 @@ async fn set_alias(group: &dyn Group, cluster: &str, alias: &str) -> Told {
 
 async fn pause(group: &dyn Group, host_port: (&str, &str), (by, why): (&str, &str), duration: &str) -> Told {
     let for_ms = duration_ms(duration)?;
-    let server = fleet::server(group, host_port.0, host_port.1).await?;
+    let server = lookup::server(group, host_port.0, host_port.1).await?;
     let address = server.address();
     let (by, why) = (by.to_owned(), why.to_owned());
     let request =
@@ -113,7 +113,7 @@ async fn pause(group: &dyn Group, host_port: (&str, &str), (by, why): (&str, &st
 }
 
 async fn end_downtime(group: &dyn Group, host: &str, port: &str) -> Told {
-    let server = fleet::server(group, host, port).await?;
+    let server = lookup::server(group, host, port).await?;
     let address = server.address();
     if server.member().downtime.is_some() {
         ask(group, pb::SetDowntimeRequest { server: address.to_owned(), ..Default::default() }).await?;
@@ -129,17 +129,17 @@ async fn end_downtime(group: &dyn Group, host: &str, port: &str) -> Told {
 
 /// Waits for the next probe of the server.
 async fn refresh(group: &dyn Group, host: &str, port: &str) -> Told {
-    let server = fleet::server(group, host, port).await?;
+    let server = lookup::server(group, host, port).await?;
     let address = server.address();
     wait::seen(group, &server.cluster.cluster, &[address]).await?;
-    match instance::is_fresh(fleet::server_at(group, address).await?.member()) {
+    match instance::is_fresh(lookup::server_at(group, address).await?.member()) {
         true => Answer::done(format!("Instance refreshed: {address}"), key(address)),
         false => Err(Failed::new("SERVER_UNREACHABLE", format!("{address} is unreachable"))),
     }
 }
 
 async fn register(group: &dyn Group, host_port: (&str, &str), rule: &str) -> Told {
-    let server = fleet::server(group, host_port.0, host_port.1).await?;
+    let server = lookup::server(group, host_port.0, host_port.1).await?;
     let address = server.address();
     let (server, rule) = (address.to_owned(), rule.to_owned());
     ask(group, pb::SetPromotionRuleRequest { server, rule, for_ms: RULE_MS, ..Default::default() }).await?;
@@ -168,7 +168,7 @@ async fn acknowledge(group: &dyn Group, scope: Scope, api_request: &Asked, detai
 
 /// Acknowledges the recoveries in which this server was the failed primary, and no others of its cluster.
 async fn acknowledge_server(group: &dyn Group, (host, port): (&str, &str), api_request: &Asked) -> Told {
-    let server = fleet::server(group, host, port).await?;
+    let server = lookup::server(group, host, port).await?;
     let cluster = server.cluster.cluster.clone();
     let request = pb::ListRecoveriesRequest { cluster, limit: RECOVERIES_MAX, ..Default::default() };
     let mut unacknowledged = ask(group, request).await?.recoveries;

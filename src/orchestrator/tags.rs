@@ -3,11 +3,11 @@
 use serde_json::{Map, Value, json};
 
 use super::{
-    asked::Asked,
-    done::{Answer, Told},
-    fleet,
     group::{Failed, Group, ask},
     instance::{self, is_fresh, key},
+    lookup,
+    request::Asked,
+    response::{Answer, Told},
 };
 use crate::{model::filters::ALIAS_TAG, proto::v1 as pb};
 
@@ -19,7 +19,7 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
     let (endpoint, parts) = request.route();
     let query_tag = request.said("tag");
     let result = match (endpoint, &parts[..]) {
-        ("tags", [host, port]) => fleet::server(group, host, port).await.and_then(|server| {
+        ("tags", [host, port]) => lookup::server(group, host, port).await.and_then(|server| {
             let tags = of(server.member()).into_iter().map(|(name, value)| format!("{name}={value}"));
             Answer::plain(tags.collect::<Vec<_>>())
         }),
@@ -105,7 +105,7 @@ impl Tag {
 
 async fn value(group: &dyn Group, host_port: (&str, &str), tag: &Tag) -> Told {
     tag.check_plain()?;
-    let server = fleet::server(group, host_port.0, host_port.1).await?;
+    let server = lookup::server(group, host_port.0, host_port.1).await?;
     match server.member().tags.get(&tag.name).filter(|_| tag.fits(server.member())) {
         Some(value) => Answer::plain(value.as_str()),
         None => Err(Failed::unknown(format!("tag {} not found for {}", tag.name, server.address()))),
@@ -124,7 +124,7 @@ async fn set(group: &dyn Group, targets: Vec<String>, tag: &str, value: Option<&
 
 async fn tag(group: &dyn Group, host_port: (&str, &str), tag: &Tag) -> Told {
     tag.check_plain()?;
-    let server = fleet::server(group, host_port.0, host_port.1).await?;
+    let server = lookup::server(group, host_port.0, host_port.1).await?;
     let address = server.address();
     set(group, vec![address.to_owned()], &tag.name, Some(tag.value.as_deref().unwrap_or_default())).await?;
     Answer::done(format!("{address} tagged with {}", tag.name), key(address))
@@ -135,7 +135,7 @@ async fn tag(group: &dyn Group, host_port: (&str, &str), tag: &Tag) -> Told {
 async fn untag(group: &dyn Group, host_port: Option<(&str, &str)>, tag: &Tag) -> Told {
     tag.check_plain()?;
     let clusters = match host_port {
-        Some((host, port)) => vec![fleet::server(group, host, port).await?],
+        Some((host, port)) => vec![lookup::server(group, host, port).await?],
         None => Vec::new(),
     };
     let single: Vec<String> =
@@ -143,7 +143,7 @@ async fn untag(group: &dyn Group, host_port: Option<(&str, &str)>, tag: &Tag) ->
     let servers = if host_port.is_some() {
         single
     } else {
-        having(&fleet::all(group).await?, std::slice::from_ref(tag))
+        having(&lookup::all(group).await?, std::slice::from_ref(tag))
     };
     set(group, servers.clone(), &tag.name, None).await?;
     let keys: Vec<Value> = servers.iter().map(|address| key(address)).collect();
@@ -161,7 +161,7 @@ fn having(clusters: &[pb::Cluster], tags: &[Tag]) -> Vec<String> {
 async fn tagged(group: &dyn Group, tags: &str) -> Told {
     let tags: Vec<Tag> = tags.split(',').map(Tag::read).collect();
     tags.iter().try_for_each(Tag::check_named)?;
-    let found = having(&fleet::all(group).await?, &tags);
+    let found = having(&lookup::all(group).await?, &tags);
     Answer::plain(found.iter().map(|address| key(address)).collect::<Vec<_>>())
 }
 
@@ -170,9 +170,9 @@ async fn submit(group: &dyn Group, pool: &str, servers: &str) -> Told {
     let tag = format!("{POOL}{pool}");
     let mut wanted = Vec::new();
     for name in servers.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-        wanted.push(fleet::server_at(group, name).await?.address().to_owned());
+        wanted.push(lookup::server_at(group, name).await?.address().to_owned());
     }
-    let mut removed = having(&fleet::all(group).await?, &[Tag::read(&tag)]);
+    let mut removed = having(&lookup::all(group).await?, &[Tag::read(&tag)]);
     removed.retain(|address| !wanted.contains(address));
     set(group, wanted, &tag, Some("")).await?;
     set(group, removed, &tag, None).await?;
@@ -185,7 +185,7 @@ fn pools_of<'a>(member: &'a pb::Member, only: &'a str) -> impl Iterator<Item = &
 }
 
 async fn pools(group: &dyn Group, hint: &str, only: &str) -> Told {
-    let cluster = fleet::cluster(group, hint).await?;
+    let cluster = lookup::cluster(group, hint).await?;
     let mut pools = Map::new();
     for member in &cluster.members {
         for pool in pools_of(member, only) {
@@ -193,14 +193,14 @@ async fn pools(group: &dyn Group, hint: &str, only: &str) -> Told {
             entry.as_array_mut().into_iter().for_each(|keys| keys.push(key(&member.address)));
         }
     }
-    Answer::done(format!("Read pool instances for cluster {}", fleet::name(&cluster)), pools)
+    Answer::done(format!("Read pool instances for cluster {}", lookup::name(&cluster)), pools)
 }
 
 /// Lists the members of all pools of all clusters.
 async fn all_pools(group: &dyn Group) -> Told {
     let mut rows = Vec::new();
-    for cluster in fleet::all(group).await? {
-        let (name, alias) = (fleet::name(&cluster), fleet::alias(&cluster));
+    for cluster in lookup::all(group).await? {
+        let (name, alias) = (lookup::name(&cluster), lookup::alias(&cluster));
         for member in &cluster.members {
             let row = |pool| json!({ "ClusterName": name, "ClusterAlias": alias, "Pool": pool, "Key": key(&member.address) });
             rows.extend(pools_of(member, "").map(row));
@@ -211,8 +211,8 @@ async fn all_pools(group: &dyn Group) -> Told {
 
 /// Returns the reachable servers of a pool, or their maximum lag.
 async fn pooled(group: &dyn Group, endpoint: &str, hint: &str, only: &str) -> Told {
-    let cluster = fleet::cluster(group, hint).await?;
-    let name = fleet::name(&cluster);
+    let cluster = lookup::cluster(group, hint).await?;
+    let name = lookup::name(&cluster);
     let is_eligible = |member: &&pb::Member| is_fresh(member) && pools_of(member, only).next().is_some();
     let members: Vec<&pb::Member> = cluster.members.iter().filter(is_eligible).collect();
     match endpoint {

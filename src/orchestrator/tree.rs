@@ -1,8 +1,8 @@
 //! Prints a topology tree exactly as orchestrator does, because scripts parse its lines.
 
 use super::{
-    fleet,
     instance::{Threads, is_fresh, place},
+    lookup,
 };
 use crate::proto::v1 as pb;
 
@@ -20,7 +20,7 @@ pub enum Form {
 /// Returns the whole tree.
 pub fn text(cluster: &pb::Cluster, tree_format: Form) -> String {
     let mut lines = Vec::new();
-    let co_primaries = fleet::in_ring(cluster);
+    let co_primaries = lookup::in_ring(cluster);
     for member in in_order(cluster.members.iter()) {
         let is_co_primary = co_primaries.contains(&member.server.as_str());
         let is_root = !cluster.members.iter().any(|source| source.server == member.source_server);
@@ -63,7 +63,7 @@ fn branch(
         Form::Plain | Form::Tabulated => String::new(),
     };
     lines.push(format!("{prefix}{}{status_text}{tags}", member.address));
-    for replica in in_order(fleet::replicas(cluster, member)) {
+    for replica in in_order(lookup::replicas(cluster, member)) {
         if !co_primaries.contains(&replica.server.as_str()) {
             branch(cluster, replica, depth + 1, (tree_format, co_primaries), lines);
         }

@@ -7,9 +7,9 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use super::{
-    fleet,
     group::{Failed, Group, ask},
     instance::{Threads, is_fresh},
+    lookup,
 };
 use crate::proto::v1::{self as pb, arrange_request::Wish};
 
@@ -55,8 +55,11 @@ pub async fn changed(
     }
     if record.state() != pb::RecoveryState::Succeeded {
         let details = super::history::recovery(&record);
-        let text =
-            format!("{} was not promoted: {}", super::roles::or_nobody(&record.new_primary), record.reason);
+        let text = format!(
+            "{} was not promoted: {}",
+            super::failover::or_nobody(&record.new_primary),
+            record.reason
+        );
         return Err(Failed { details, ..Failed::new("NOT_SUCCEEDED", text) });
     }
     seen(group, &record.cluster, &[&record.new_primary]).await?;
@@ -67,7 +70,7 @@ pub async fn changed(
 pub async fn seen(group: &dyn Group, cluster: &str, servers: &[&str]) -> Result<(), Failed> {
     let since = Instant::now();
     loop {
-        let cluster = fleet::cluster(group, cluster).await?;
+        let cluster = lookup::cluster(group, cluster).await?;
         let elapsed = since.elapsed();
         let is_stale = |member: &pb::Member| {
             let age_ms = member.live.as_ref().map_or(u64::MAX, |live| live.age_ms);
@@ -90,7 +93,7 @@ pub async fn until_applied(group: &dyn Group, address: &str, wanted: &str) -> Re
     let goal = order(wanted)
         .ok_or_else(|| Failed::invalid(format!("invalid position `{wanted}`; expected BINLOG:POSITION")))?;
     loop {
-        let server = fleet::server_at(group, address).await?;
+        let server = lookup::server_at(group, address).await?;
         let member = server.member();
         if member
             .live
@@ -112,5 +115,5 @@ pub async fn until_applied(group: &dyn Group, address: &str, wanted: &str) -> Re
 
 /// Returns a server's current instance object, for the details of a response.
 pub async fn as_now(group: &dyn Group, address: &str) -> Result<Value, Failed> {
-    fleet::server_at(group, address).await.map(|server| super::clusters::one(&server))
+    lookup::server_at(group, address).await.map(|server| super::clusters::one(&server))
 }

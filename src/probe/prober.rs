@@ -29,8 +29,8 @@ use super::{
     Command, Outcome, ProbeEvent, ProbeSettings, ProbeTarget, Silence,
     attempt::{Attempt, Finished, Over},
     hung::HungProbes,
-    pace::Pace,
     sampler::CommitSampler,
+    schedule::Pace,
     urgent::{Urgent, Urgents},
 };
 use crate::session::{Account, FactsReader, Reading, Session};

@@ -25,13 +25,13 @@ use tokio::{
 };
 
 use super::{
-    board::Board,
+    connection::lead,
     files::FilePermit,
-    given, keepalive,
-    lead::lead,
+    keepalive,
     listener::{Listener, Terms},
-    packet,
-    wish::{At, Wish},
+    packet, socket_activation,
+    spec::{At, Wish},
+    state::Board,
     workers::Workers,
 };
 
@@ -182,7 +182,7 @@ async fn bind(at: &At) -> anyhow::Result<OwnedFd> {
             TcpListener::bind(&found[..])?.into()
         }
         At::Unix(path) => bind_file(path)?.into(),
-        At::Systemd(name) => given::socket(name)?,
+        At::Systemd(name) => socket_activation::socket(name)?,
     };
     rustix::io::ioctl_fionbio(&socket, true)?;
     listen(&socket, BACKLOG)?;

@@ -16,7 +16,7 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::live::Traffic;
+use super::connection_table::Traffic;
 
 /// The maximum size of one read.
 const BUFFER: usize = 64 << 10;

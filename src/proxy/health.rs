@@ -17,10 +17,10 @@ use tokio::{
 };
 
 use super::{
-    board::Board,
     dial::{self, Greeted},
     handshake,
     listener::Terms,
+    state::Board,
 };
 use crate::model::address::Address;
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::{board::Board, facts::Told, forward::REQUEST_STARTS_WITHIN, node::Node};
+use super::{facts::Told, forward::REQUEST_STARTS_WITHIN, node::Node, state::Board};
 use crate::proto::v1 as pb;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

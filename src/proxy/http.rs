@@ -10,8 +10,8 @@ use axum::{Router, extract::State, http::StatusCode, routing::get};
 use tokio::{net::TcpListener, task::JoinHandle};
 
 use super::{
-    board::{Board, Seen},
     listener::Listener,
+    state::{Board, Seen},
 };
 use crate::{
     model::address::Address,

@@ -12,12 +12,12 @@ use futures::future::{AbortHandle, AbortRegistration};
 use tokio::sync::watch;
 
 use super::{
+    connection_table::{Live, Traffic},
     dial::Names,
     files::FileBudget,
     health::FailingReplicas,
-    live::{Live, Traffic},
     route::Route,
-    wish::{To, Wish},
+    spec::{To, Wish},
 };
 use crate::model::address::Address;
 

@@ -2,7 +2,7 @@
 
 use super::{
     facts::{Known, Replica},
-    wish::To,
+    spec::To,
 };
 use crate::model::address::Address;
 

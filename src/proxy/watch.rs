@@ -12,11 +12,11 @@ use tonic::{Code, Status, Streaming};
 
 use super::{
     Nodes,
-    board::{Board, Seen},
     facts::{Reading, Told},
     hold,
     node::Node,
-    reading,
+    snapshot,
+    state::{Board, Seen},
 };
 use crate::proto::v1 as pb;
 
@@ -195,7 +195,7 @@ impl Watcher {
                 continue;
             }
             match self.node.get_cluster(cluster, stale).await {
-                Ok(cluster) => return Ok(Some(reading::of(&cluster))),
+                Ok(cluster) => return Ok(Some(snapshot::of(&cluster))),
                 Err(status) if status.code() == Code::NotFound => {
                     tracing::debug!(node = self.node.name, "{}", status.message());
                 }

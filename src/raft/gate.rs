@@ -17,7 +17,7 @@ use tonic::{Request, Status};
 use super::machine::Applied;
 use super::tls;
 use super::types::Types;
-use crate::mistake::{Mistake, planted};
+use crate::mutant::{Mutant, is_injected};
 
 /// Metadata key of a rejection's reason code. The caller uses it to recognize a rejection by the gate.
 const REASON: &str = "quorate-reason";
@@ -225,7 +225,7 @@ impl Gate {
                 Call::Member => Err(refuse("NOT_A_MEMBER", format!("node {} is not a member", claim.from))),
             };
         };
-        if expected != claim.from_incarnation && !planted(Mistake::IncarnationNotChecked) {
+        if expected != claim.from_incarnation && !is_injected(Mutant::IncarnationNotChecked) {
             return Err(refuse(
                 "INCARNATION",
                 format!(

@@ -18,7 +18,7 @@ use super::runtime;
 use super::store::Store;
 use super::types::{LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, version};
 use crate::core::replicated::{Outcome, State};
-use crate::mistake::{Mistake, planted};
+use crate::mutant::{Mutant, is_injected};
 
 /// Format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
 /// must be converted on reading.
@@ -90,7 +90,7 @@ impl Applied {
     pub fn apply(&self, entry: &openraft::alias::EntryOf<Types>) -> io::Result<Option<Outcome>> {
         let index = entry.log_id.index();
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
-        if planted(Mistake::AppliedIndexAheadOfState) {
+        if is_injected(Mutant::AppliedIndexAheadOfState) {
             self.index.send_replace(index);
         }
         let outcome = match &entry.payload {
@@ -149,10 +149,10 @@ impl Applied {
 impl Image {
     /// Wraps a state with the current format and Quorate version.
     pub fn of(mut state: State, members_ever: BTreeMap<u64, String>) -> Self {
-        if planted(Mistake::BlockForgottenInSnapshot) {
+        if is_injected(Mutant::BlockForgottenInSnapshot) {
             state.blocks.clear();
         }
-        if planted(Mistake::DowntimeIgnoredAfterRestart) {
+        if is_injected(Mutant::DowntimeIgnoredAfterRestart) {
             state.downtimes.clear();
         }
         Self { format: SNAPSHOT_FORMAT, version: env!("CARGO_PKG_VERSION").to_owned(), members_ever, state }

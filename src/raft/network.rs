@@ -15,10 +15,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Code, Request, Status};
 
-use super::believe::{self, InvalidMessage};
 use super::gate;
 use super::peers::{Lane, PeerChannel, Peers};
 use super::types::{NodeInfo, Snapshot, Types, Vote};
+use super::validate::{self, InvalidMessage};
 use crate::proto::raft::v1::raft_client::RaftClient;
 use crate::proto::raft::v1::{Frame, SnapshotPart, snapshot_part};
 
@@ -126,7 +126,7 @@ impl Client {
         F: Future<Output = Result<tonic::Response<Frame>, Status>>,
     {
         let response = self.call(RPCTypes::Vote, rpc, limit, send).await?;
-        self.believed(believe::vote_answer(rpc, &response))?;
+        self.believed(validate::vote_answer(rpc, &response))?;
         Ok(response)
     }
 
@@ -227,7 +227,7 @@ impl RaftNetworkV2<Types> for Client {
                 client.append(request).await
             })
             .await?;
-        self.believed(believe::append_answer(&rpc, &response))?;
+        self.believed(validate::append_answer(&rpc, &response))?;
         self.remembers(&rpc, &response)?;
         Ok(response)
     }
@@ -283,7 +283,7 @@ impl RaftNetworkV2<Types> for Client {
             }
         };
         let response = self.read(&response).map_err(StreamingError::from)?;
-        self.believed(believe::snapshot_answer(&vote, &response)).map_err(StreamingError::from)?;
+        self.believed(validate::snapshot_answer(&vote, &response)).map_err(StreamingError::from)?;
         Ok(response)
     }
 

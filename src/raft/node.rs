@@ -1,20 +1,20 @@
 //! The handle of a running Raft node.
 
+mod background;
+#[cfg(test)]
+mod byzantine_tests;
 mod change;
-mod duty;
+#[cfg(test)]
+mod durability_tests;
+#[cfg(test)]
+mod edge_case_tests;
 mod handover;
 mod init;
-#[cfg(test)]
-mod liars;
-#[cfg(test)]
-mod oddities;
-#[cfg(test)]
-mod promises;
 mod propose;
 mod read;
-#[cfg(test)]
-mod stage;
 mod status;
+#[cfg(test)]
+mod test_env;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -152,7 +152,7 @@ impl Raft {
         let stopped = Arc::new(watch::channel(None).0);
         let (leadership, tasks) = {
             let disk = (disk.clone(), Arc::downgrade(&store));
-            duty::start(&raft, peers.clone(), &options, disk, stopped.clone())
+            background::start(&raft, peers.clone(), &options, disk, stopped.clone())
         };
         let shared = Arc::new(Shared {
             gate: Gate::new(me.clone(), applied.clone(), raft.clone()),

@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use super::error::OpenError;
 use super::options::Options;
 pub use super::store::StoreError;
-pub use super::store::base::{Base, Batch, Found, Pair, Pairs, Slots, StartQueue, Tree};
+pub use super::store::backend::{Base, Batch, Found, Pair, Pairs, Slots, StartQueue, Tree};
 pub use super::store::high_water::{BYTES as MARK_BYTES, blank as blank_mark};
 pub use super::store::sync::{Job, Queue, Worker};
 

@@ -14,7 +14,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::believe::{self, InvalidMessage};
 use super::gate::{Call, Gate, Peer};
 use super::machine::{Image, Machine};
 use super::network::MESSAGE_BYTES_MAX;
@@ -23,6 +22,7 @@ use super::runtime;
 use super::store::Store;
 use super::store::sync::DurableSync;
 use super::types::{Entry, LogId, Snapshot, SnapshotMeta, Types, Vote};
+use super::validate::{self, InvalidMessage};
 use crate::proto::raft::v1::raft_server::{self, RaftServer};
 use crate::proto::raft::v1::{
     Frame, IdentifyRequest, IdentifyResponse, ReadIndexRequest, ReadIndexResponse, SnapshotPart,
@@ -170,7 +170,7 @@ impl raft_server::Raft for Service {
     async fn append(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(Call::Leading, &request).await?;
         let rpc: AppendEntriesRequest<Types> = decode(&request.into_inner().body)?;
-        self.shared.believed(&peer, believe::append(&rpc, peer.node_id, self.shared.term()))?;
+        self.shared.believed(&peer, validate::append(&rpc, peer.node_id, self.shared.term()))?;
         self.shared.believed(&peer, self.shared.agrees(&rpc).await)?;
         let has_entries = !rpc.entries.is_empty();
         let is_membership = |entry: &&Entry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
@@ -188,7 +188,7 @@ impl raft_server::Raft for Service {
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(Call::Voting, &request).await?;
         let rpc: VoteRequest<Types> = decode(&request.into_inner().body)?;
-        self.shared.believed(&peer, believe::candidate(&rpc, peer.node_id, self.shared.term()))?;
+        self.shared.believed(&peer, validate::candidate(&rpc, peer.node_id, self.shared.term()))?;
         let response = self.shared.raft.vote(rpc).await.map_err(stopped)?;
         self.shared.disk().promised("vote reply");
         encode(&response)
@@ -197,7 +197,7 @@ impl raft_server::Raft for Service {
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(Call::Voting, &request).await?;
         let rpc: VoteRequest<Types> = decode(&request.into_inner().body)?;
-        self.shared.believed(&peer, believe::candidate(&rpc, peer.node_id, self.shared.term()))?;
+        self.shared.believed(&peer, validate::candidate(&rpc, peer.node_id, self.shared.term()))?;
         encode(&self.shared.raft.pre_vote(rpc).await.map_err(stopped)?)
     }
 
@@ -219,7 +219,7 @@ impl raft_server::Raft for Service {
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(Call::Leading, &request).await?;
         let rpc: TransferLeaderRequest<Types> = decode(&request.into_inner().body)?;
-        self.shared.believed(&peer, believe::transfer(&rpc, peer.node_id, self.shared.term()))?;
+        self.shared.believed(&peer, validate::transfer(&rpc, peer.node_id, self.shared.term()))?;
         encode(&self.shared.raft.handle_transfer_leader(rpc).await.map_err(stopped)?)
     }
 
@@ -280,7 +280,7 @@ impl Shared {
         };
         let (vote, meta): (Vote, SnapshotMeta) = decode(&header)?;
         let committed = self.raft.metrics().borrow_watched().local_committed;
-        let header = believe::snapshot(&vote, &meta, peer.node_id, self.term(), committed);
+        let header = validate::snapshot(&vote, &meta, peer.node_id, self.term(), committed);
         self.believed(peer, header)?;
         let mut data = BytesMut::new();
         while let Some(part) = next(&mut parts).await? {

@@ -3,7 +3,7 @@
 //! The data is in three trees (`backend::Tree`), stored by sled (`sled_backend`). `docs/adr/0002` describes
 //! what is synced when.
 
-pub mod base;
+pub mod backend;
 #[cfg(test)]
 mod blobs;
 #[cfg(test)]
@@ -11,10 +11,10 @@ mod crash;
 pub mod dir;
 pub mod high_water;
 pub mod log;
-pub mod on_sled;
+pub mod log_cache;
 mod parts;
-pub mod recent;
 pub mod record;
+pub mod sled_backend;
 pub mod snapshot;
 #[cfg(test)]
 mod suite;
@@ -28,12 +28,12 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use self::base::{Base, Batch, Found, Tree};
+use self::backend::{Base, Batch, Found, Tree};
 use self::high_water::MarkFile;
-use self::recent::Recent;
+use self::log_cache::Recent;
 use self::sync::{DurableSync, Flusher, Work};
 use super::types::{LogId, Vote};
-use crate::mistake::{Mistake, planted};
+use crate::mutant::{Mutant, is_injected};
 
 const VOTE: &[u8] = b"vote";
 const COMMITTED: &[u8] = b"committed";
@@ -66,7 +66,7 @@ impl Store {
     /// Creates an empty database in `folder`, which must exist and be empty. The database is durable on
     /// return.
     pub fn create(folder: &Path) -> Result<(), StoreError> {
-        on_sled::create(folder)
+        sled_backend::create(folder)
     }
 
     /// Opens and verifies the database in `folder`. `guard` is kept until the database closes, and the
@@ -76,7 +76,7 @@ impl Store {
         disk: Arc<dyn DurableSync>,
         guard: Box<dyn Send + Sync>,
     ) -> Result<(Arc<Self>, oneshot::Receiver<()>), StoreError> {
-        Store::over(on_sled::find(folder, disk, guard)?)
+        Store::over(sled_backend::find(folder, disk, guard)?)
     }
 
     /// Opens a store like [`Store::open`], on any backend.
@@ -105,7 +105,7 @@ impl Store {
     pub async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
         let record = Batch::of(VOTE, record::encode(VOTE, vote)?);
         self.recent.give(*vote);
-        if planted(Mistake::VoteNotFlushed) {
+        if is_injected(Mutant::VoteNotFlushed) {
             return self.flusher.write(Work::Write(Tree::Meta, record)).await;
         }
         self.flusher.vote(record, *vote).await

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::{
     Account, Purpose, ResultSet, Row, Session, SessionError, SessionOptions, Tls,
-    line::LOGIN_WITHIN,
     rows::{literal, spelling},
+    transport::LOGIN_WITHIN,
 };
 use crate::model::{
     access::{Access, CONFIGURED_READ_ONLY, Follows, Login, Mover, PERSISTED},
@@ -21,7 +21,7 @@ use crate::model::{
     grants::Grants,
     replication_tls::TlsOptions,
     server::Flavor,
-    words::{is_plain, tame},
+    text::{is_plain, tame},
 };
 
 /// The longest account name, channel name or setting that is kept.

@@ -10,8 +10,8 @@ use tokio::time::{Instant, timeout_at};
 use super::{
     Account, Purpose, ResultSet, SessionError, Tls,
     greeting::Greeting,
-    line::{self, DIAL_AGAIN, LOGIN_WITHIN, LineEnd},
     settings::settings,
+    transport::{self, DIAL_AGAIN, LOGIN_WITHIN, LineEnd},
 };
 use crate::{
     model::{
@@ -118,7 +118,7 @@ impl Session {
     ) -> Result<Self, SessionError> {
         let deadline = Instant::now() + options.login_within;
         let plain = account.tls == Tls::Off && !options.any_tls;
-        let transport = line::dial(address, plain, deadline, options.dial_again).await?;
+        let transport = transport::dial(address, plain, deadline, options.dial_again).await?;
         let mut close_guard = CutOnDrop(Some(transport.end.clone()));
         let tls = match &account.tls {
             Tls::Off if options.any_tls => Some(SslOpts::default().with_danger_accept_invalid_certs(true)),

@@ -2,7 +2,7 @@
 
 use super::rows::{ResultSet, switch};
 use crate::model::{
-    claim,
+    ownership,
     server::{AllianceKind, Flavor, Version},
 };
 
@@ -190,7 +190,7 @@ impl Profile {
             all.push((Part::Replicas, self.replicas().to_owned()));
             all.push((Part::Durability, DURABILITY.to_owned()));
             all.push((Part::BinlogFilters, self.binlog_status().to_owned()));
-            all.push((Part::Events, super::facts::routine::EVENTS.to_owned()));
+            all.push((Part::Events, super::facts::inventory::EVENTS.to_owned()));
             all.push((Part::MayProcess, MAY_PROCESS.to_owned()));
             all.push((Part::DumpThreads, self.dump_threads()));
             if self.flavor == Flavor::MySql && self.performance_schema {
@@ -323,7 +323,7 @@ fn claims(inventory: bool) -> String {
     format!(
         "SELECT TABLE_NAME AS name, {comment} AS says FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
          AND TABLE_NAME LIKE '{}%'",
-        claim::PREFIX.replace('_', "\\_")
+        ownership::PREFIX.replace('_', "\\_")
     )
 }
 

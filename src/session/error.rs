@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 
 use mysql_async::{DriverError, Error, IoError, ServerError};
 
-use crate::model::words::{redact_passwords, tame};
+use crate::model::text::{redact_passwords, tame};
 
 /// The longest server error message that is kept. Genuine messages have fewer than 512 characters.
 const MESSAGE_MAX: usize = 512;

@@ -1,12 +1,12 @@
 //! Reads a server's facts in one round trip.
 
-mod alliance;
 mod binlog_server;
 mod channels;
 mod commits;
+pub(crate) mod inventory;
 mod parse;
 mod recorded;
-pub(crate) mod routine;
+mod replication_group;
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use mysql_async::{Column, Value};
 
 use crate::model::{
     server::Identity,
-    words::{redact_passwords, tame},
+    text::{redact_passwords, tame},
 };
 
 /// One result set of a text query. Column names are normalized across versions: lower case, with `source` for

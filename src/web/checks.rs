@@ -14,7 +14,7 @@ use axum::{
     response::{AppendHeaders, IntoResponse as _, Response},
 };
 
-use super::{Inside, refused::Refused};
+use super::{Inside, error::Refused};
 use crate::{
     api::backend::{Backend, LiveServer, look},
     core::{

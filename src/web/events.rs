@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt as _, stream};
 use prost_reflect::{DynamicMessage, Value};
 use tonic::Status;
 
-use super::{Inside, call, json, refused::Refused};
+use super::{Inside, error::Refused, json, json_api};
 
 /// Opens the event stream.
 pub async fn watch(
@@ -22,11 +22,11 @@ pub async fn watch(
     request: Request<Body>,
 ) -> Result<Response, Refused> {
     let (parts, body) = request.into_parts();
-    call::refuse_body(&body)?;
+    json_api::refuse_body(&body)?;
     let method = json::method("Events", "WatchEvents").map_err(Refused::unknown)?;
     let asked = asked(&pairs, parts.headers.get("last-event-id"))?;
     let input = json::read_query(method.input(), &asked).map_err(Refused::invalid)?;
-    let mut batches = call::streaming(&state.api, &method, input, &parts).await?;
+    let mut batches = json_api::streaming(&state.api, &method, input, &parts).await?;
     // The first batch arrives immediately, and fails if the requested index is no longer retained.
     let Some(first) = batches.next().await.transpose()? else {
         return Err(Status::unavailable("this node is stopping").into());

@@ -7,7 +7,7 @@ use prost_reflect::{
 use serde_json::{Map, Value};
 
 use crate::{
-    model::near::near,
+    model::suggest::near,
     proto::{Effect, POOL},
 };
 

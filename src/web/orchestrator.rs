@@ -14,7 +14,7 @@ use axum::{
 };
 use tonic::Status;
 
-use super::{Inside, call, site};
+use super::{Inside, csrf, json_api};
 use crate::{
     api::error_info,
     orchestrator::{self, Answer, Asked, Failed, Group, Raw},
@@ -38,7 +38,7 @@ pub async fn answer(State(inside): State<Arc<Inside>>, request: Request<Body>) -
 fn read(state: &Inside, parts: &Parts) -> Result<Asked, Failed> {
     if is_browser(&parts.headers) {
         let authority = parts.uri.authority().map(ToString::to_string);
-        let admitted = site::admit(&parts.method, &parts.headers, authority.as_deref(), &state.names);
+        let admitted = csrf::admit(&parts.method, &parts.headers, authority.as_deref(), &state.names);
         admitted.map_err(|why| Failed::new("FOREIGN_SITE", why))?;
     }
     let path = parts.uri.path().trim_start_matches("/api/");
@@ -85,7 +85,7 @@ impl Group for Caller<'_> {
         if changes {
             self.may_change()?;
         }
-        call::raw(&self.inside.api, path, (Raw, message), self.came, changes)
+        json_api::raw(&self.inside.api, path, (Raw, message), self.came, changes)
             .await
             .map_err(|status| failed(&status))
     }

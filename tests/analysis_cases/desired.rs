@@ -9,7 +9,7 @@ use quorate::{
     model::server::ServerId,
 };
 
-use crate::fleet::Fleet;
+use crate::fixture::Fleet;
 
 /// Applies the keyword if it belongs to this module, and returns whether it did.
 pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {

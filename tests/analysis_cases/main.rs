@@ -4,9 +4,9 @@
 
 mod access;
 mod desired;
-mod fleet;
-mod peer;
+mod fixture;
+mod orchestrator_cases;
 mod properties;
 mod scenarios;
+mod settings;
 mod sources;
-mod suits;

@@ -13,7 +13,7 @@ use quorate::{
     model::{address::Address, facts::Receiver, server::ServerId},
 };
 
-use crate::fleet::{Fleet, NOW_MS, ago};
+use crate::fixture::{Fleet, NOW_MS, ago};
 
 fn fixed(cases: u32) -> Config {
     Config { cases, rng_seed: RngSeed::Fixed(5), failure_persistence: None, ..Config::default() }

@@ -38,10 +38,10 @@ use quorate::{
     },
     model::{
         address::Address,
-        claim::Claim,
         commits::{CommitQueue, CommittingSession},
         facts::Receiver,
         gtid::GtidSet,
+        ownership::Claim,
         policy::{Ackers, OnWritableReplica},
         server::{Alliance, AllianceKind, ClusterId, Flavor, ServerId},
         sinks::{EventId, Untold},
@@ -50,8 +50,8 @@ use quorate::{
 
 use crate::{
     access,
-    fleet::{Fleet, ago, uuid_of},
-    suits,
+    fixture::{Fleet, ago, uuid_of},
+    settings,
 };
 
 #[test]
@@ -255,7 +255,7 @@ fn of_server(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
         "order" => fleet.order(name, value),
         "from" => {}
         _ if access::word(fleet, name, word, value)
-            || suits::word(fleet, name, word, value)
+            || settings::word(fleet, name, word, value)
             || crate::desired::word(fleet, name, word, value) => {}
         _ => of_facts(fleet, name, word, value),
     }

@@ -8,15 +8,15 @@ use quorate::{
         ReplicaSign,
         observation::{AttemptEnd, Observation},
     },
+    daemon::observer::watch::Watch,
     model::{
         address::Address,
         facts::{Channel, Receiver, ServerFacts},
         server::ServerId,
     },
-    server::observer::watch::Watch,
 };
 
-use crate::fleet::{Fleet, NOW_MS, ago};
+use crate::fixture::{Fleet, NOW_MS, ago};
 
 /// Builds a primary that refuses connections, and a replica whose first channel replicates from another
 /// topology.

@@ -17,9 +17,9 @@ use tokio::time::timeout;
 use tonic::{Code, Request, Status, client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 
 use crate::{
+    corrupt::{cases, spoils},
     fake::{Fake, connect},
     number, reason,
-    spoil::{cases, spoils},
     wire::{Raw, call, calls, descriptors, draws, request},
     world::Log,
 };

@@ -1,6 +1,9 @@
 //! Tests of the gRPC API, with a real listener in front of a fake backend.
 #![allow(clippy::unwrap_used)] // tests fail by panicking
 
+#[path = "../fuzz/corrupt.rs"]
+#[allow(dead_code)] // each test crate uses only a part of it
+mod corrupt;
 mod drain;
 mod errors;
 mod events;
@@ -10,9 +13,6 @@ mod hostile;
 mod mutations;
 mod observing;
 mod reads;
-#[path = "../fuzz/spoil.rs"]
-#[allow(dead_code)] // each test crate uses only a part of it
-mod spoil;
 mod tls;
 mod wire;
 mod world;

@@ -13,7 +13,7 @@ use tonic::{
     transport::Channel,
 };
 
-use crate::spoil::{odd_number, odd_text};
+use crate::corrupt::{odd_number, odd_text};
 
 /// A codec that passes bytes through unchanged.
 #[derive(Default)]

@@ -4,14 +4,14 @@
 
 mod bad_input;
 mod certificates;
+mod disaster_recovery;
 mod disk_full;
 mod flags;
 mod hangs;
-mod manager;
 mod node;
-mod renewed;
-mod rescue;
-mod starts;
+mod renewal;
+mod startup;
+mod systemd;
 mod tls;
 mod wan;
 

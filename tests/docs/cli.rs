@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt::Write};
 use clap::{Arg, ArgAction, Command, CommandFactory};
 use quorate::cli::Cli;
 
-use crate::made;
+use crate::generated;
 
 const PAGE: &str = "docs/cli.md";
 
@@ -65,5 +65,5 @@ fn add_rows(path: &str, command: &Command, table: &mut String) {
 fn the_table_of_commands_is_current() {
     let mut table = "| command | description |\n|---|---|\n".to_owned();
     add_rows("", &Cli::command(), &mut table);
-    made::part(PAGE, "verbs", &table);
+    generated::part(PAGE, "verbs", &table);
 }

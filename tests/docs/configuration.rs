@@ -6,7 +6,7 @@ use quorate::model::policy::Policy;
 use serde_json::Value;
 
 use crate::{
-    made, read,
+    generated, read,
     source::{Item, items, values},
 };
 
@@ -47,7 +47,7 @@ fn the_table_of_configuration_keys_is_current() {
         let section = if section.is_empty() { "top level".into() } else { format!("`[{section}]`") };
         writeln!(table, "| {section} | {keys} |").unwrap();
     }
-    made::part(PAGE, "file", &table);
+    generated::part(PAGE, "file", &table);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn the_table_of_policy_keys_is_current() {
         writeln!(table, "| `{}` | {default} | {}{} |", item.name, item.says, values(&source, &item.of))
             .unwrap();
     }
-    made::part(PAGE, "policy", &table);
+    generated::part(PAGE, "policy", &table);
 }
 
 /// The sample configuration must contain every key, either set or commented out.

@@ -7,7 +7,7 @@
 
 mod cli;
 mod configuration;
-mod made;
+mod generated;
 mod pages;
 mod problems;
 mod refusals;

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use quorate::core::analysis::{Code, Repair, rows, unrepaired};
 
-use crate::{made, read};
+use crate::{generated, read};
 
 const GUIDE: &str = "src/model/guide/problems.md";
 
@@ -32,7 +32,7 @@ fn each_runbook_starts_with_the_codes_description() {
         };
         let line =
             format!("*{}{repaired}:* {}.", capital(severity.as_str().unwrap()), capital(row.describes));
-        made::first_line(GUIDE, &format!("### {code}"), &line);
+        generated::first_line(GUIDE, &format!("### {code}"), &line);
     }
 }
 
@@ -64,5 +64,5 @@ fn the_table_of_problem_codes_is_current() {
         };
         writeln!(table, "| `{code}` | {repaired}| {} |", row.describes).unwrap();
     }
-    made::part("docs/problems.md", "codes", &table);
+    generated::part("docs/problems.md", "codes", &table);
 }

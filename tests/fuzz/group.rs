@@ -18,6 +18,15 @@ use quorate::{
         step::{Step, StepEnd},
         structure::{Durability, Member, MemberState, Target},
     },
+    daemon::{
+        actors::{self, Actors},
+        peer::service::PeerApi,
+        ports::{
+            Ports, Probe, Servers,
+            host::Machine,
+            peers::{GrpcPeers, encode},
+        },
+    },
     executor::Permit,
     model::{
         address::Address,
@@ -31,15 +40,6 @@ use quorate::{
         peer_server::{Peer, PeerServer},
     },
     raft::{Options, PeerChannel, Raft},
-    server::{
-        actors::{self, Actors},
-        peer::service::PeerApi,
-        ports::{
-            Ports, Probe, Servers,
-            host::Machine,
-            peers::{GrpcPeers, encode},
-        },
-    },
     session::{ReadError, SessionError},
 };
 use tempfile::TempDir;

@@ -8,9 +8,9 @@ use quorate::core::{
 };
 
 use crate::{
+    corrupt::{cases, spoils},
     generate::{Draw, Entry, log},
-    odd::{changed, odds},
-    spoil::{cases, spoils},
+    mutate::{changed, odds},
 };
 
 fn draws() -> impl Strategy<Value = Vec<Draw>> {

@@ -5,18 +5,18 @@
 //! QUORATE_FUZZ_SEED=7 cargo test --test fuzz`.
 #![allow(clippy::unwrap_used)] // a panic is how a test fails
 
-mod crawl;
+mod byzantine_peers;
+mod corrupt;
+mod discovery;
 #[path = "../state_properties/generate.rs"]
 #[allow(dead_code)]
 mod generate;
 mod group;
-mod liars;
 mod log;
 mod messages;
+mod mutate;
 mod mysql;
-mod odd;
 mod servers;
-mod spoil;
 mod texts;
 #[path = "../state_properties/world.rs"]
 mod world;

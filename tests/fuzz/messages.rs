@@ -12,19 +12,19 @@ use quorate::{
         replicated::{Change, Outcome},
         step::{Action, Step, StepEnd, StepReport},
     },
+    daemon::ports::peers::{decode, encode},
     model::{
         gtid::GtidSet,
         server::{Flavor, ServerId},
     },
     proto::{node::v1 as node, raft::v1 as raft},
-    server::ports::peers::{decode, encode},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
+    corrupt::{Spoil, cases, odd_number, odd_text, spoils},
     generate::{Draw, Entry, log},
-    odd::{Odd, changed, odds},
-    spoil::{Spoil, cases, odd_number, odd_text, spoils},
+    mutate::{Odd, changed, odds},
     world,
 };
 

@@ -1,8 +1,8 @@
 //! A fake MySQL server that replays recorded responses, which is enough for probes and steps. It can be
 //! scripted to misbehave from a given packet on.
 
-pub mod answers;
 pub mod packets;
+pub mod responses;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -13,11 +13,11 @@ use tokio::{
 };
 
 use crate::{
+    corrupt::Spoil,
     mysql::{
-        answers::{Table, table},
         packets::{column, end, greeting, header, number, ok, row},
+        responses::{Table, table},
     },
-    spoil::Spoil,
 };
 
 const MORE_RESULTS: u16 = 8;

@@ -17,7 +17,7 @@ use quorate::{
         facts::ServerFacts,
         gtid::GtidSet,
         server::{Flavor, Identity, ServerId},
-        words::is_plain,
+        text::is_plain,
     },
     probe::{self, Outcome, ProbeSettings, ProbeTarget},
     session::{Account, Reading},
@@ -25,11 +25,11 @@ use quorate::{
 use tokio::{runtime::Runtime, sync::mpsc, time::timeout};
 
 use crate::{
+    corrupt::{cases, odd_text, spoil},
     mysql::{
         Script, Server, What,
         packets::{error, greeting, header, ok, row},
     },
-    spoil::{cases, odd_text, spoil},
     texts::recorded,
 };
 

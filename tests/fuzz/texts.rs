@@ -12,17 +12,17 @@ use quorate::{
         address::Address,
         facts::ServerFacts,
         gtid::GtidSet,
-        near::near,
         policy::Policy,
         server::{Flavor, Version},
-        words::{is_plain, tame},
+        suggest::near,
+        text::{is_plain, tame},
     },
     session::parse_recorded,
 };
 
 use crate::{
-    odd::{changed, odds},
-    spoil::{Spoil, cases, odd_text, spoils},
+    corrupt::{Spoil, cases, odd_text, spoils},
+    mutate::{changed, odds},
 };
 
 const UUIDS: [&str; 2] = ["3e11fa47-71ca-11e1-9e33-c80aa9429562", "A0B1C2D3-0000-1111-2222-333344445555"];

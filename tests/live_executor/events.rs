@@ -3,7 +3,7 @@
 use quorate::{
     model::access::{Access, Login},
     model::grants::Grants,
-    model::routine::ScheduledEvent,
+    model::inventory::ScheduledEvent,
 };
 
 use super::*;

@@ -6,16 +6,16 @@
 
 #![allow(clippy::unwrap_used)] // tests fail by panicking
 
-mod alone;
 #[path = "../sim/fleet/mod.rs"]
 mod fleet;
 mod line;
 #[path = "../live/mod.rs"]
 mod live;
+mod observations;
 mod on_live;
 mod on_sim;
 mod scripts;
-mod seen;
+mod simulation_only;
 mod sql;
 
 use std::collections::BTreeMap;

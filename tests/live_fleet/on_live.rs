@@ -22,7 +22,7 @@ use crate::{
     fleet::{Account, Statement},
     line::{Deed, Fact, Fault, Line, Script},
     live::{Install, PATIENCE, Server, account, replication},
-    seen::Names,
+    observations::Names,
     sql::{change, sql},
 };
 
@@ -472,7 +472,7 @@ impl Play<'_> {
             Err(why) => StepEnd::Refused { why },
         };
         let outcome = match line {
-            Line::StepEnds(..) => crate::seen::kind(&end).to_owned(),
+            Line::StepEnds(..) => crate::observations::kind(&end).to_owned(),
             _ => self.stage.names.end(&end),
         };
         eprintln!("      {end}");

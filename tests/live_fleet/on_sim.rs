@@ -25,7 +25,7 @@ use crate::{
         recipe::{self, Gone, Node, Slot, Wire},
     },
     line::{Deed, Fact, Fault, Line, Script},
-    seen::Names,
+    observations::Names,
 };
 
 /// Timeout for every wait, in virtual milliseconds.
@@ -292,7 +292,7 @@ impl OnSim {
         let action = self.action(script_action);
         let end = self.run_step(at, node, &Step::new(target, action), within_ms);
         let outcome = match line {
-            Line::StepEnds(..) => crate::seen::kind(&end).to_owned(),
+            Line::StepEnds(..) => crate::observations::kind(&end).to_owned(),
             _ => self.names.end(&end),
         };
         self.saw(line, outcome);

@@ -53,7 +53,7 @@ macro_rules! on_both_ignored {
 
 mod bad_input;
 mod cost;
-mod looks;
+mod probe_results;
 mod tls;
 
 async fn scenario<F: Future<Output = ()>>(flavor: Flavor, run: impl FnOnce(Install) -> F) {

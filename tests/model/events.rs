@@ -1,6 +1,6 @@
 //! The model's transitions: which events are enabled in a world, and what each does.
 
-use quorate::core::{replicated::Kind, structure::orders::OrderStage};
+use quorate::core::{replicated::Kind, structure::rejoin_tasks::OrderStage};
 
 use crate::{
     flights::How,

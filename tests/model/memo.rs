@@ -276,7 +276,7 @@ pub fn apply(
         let audit = std::mem::take(&mut after.audit);
         let ended =
             audit.iter().filter(|a| a.kind == EventKind::RecoveryEnded).filter_map(|a| a.recovery).collect();
-        let broken = crate::promises::of_the_log(&state.value, &after, &command, &outcome, ended).err();
+        let broken = crate::invariants::of_the_log(&state.value, &after, &command, &outcome, ended).err();
         let made = Rc::new(Applied { state: self::state(after, now_ms), outcome, broken });
         MEMO.with_borrow_mut(|memo| memo.entries.insert(key, made.clone()));
         made

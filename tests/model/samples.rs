@@ -6,7 +6,7 @@ use quorate::{
     core::{
         agreement::DatedVerdict,
         analysis::{Class, Code, Evidence, Finding, PrimarySign, ReplicaSign, Verdict},
-        plan::marks::{Marks, Remembered},
+        plan::watermarks::{Marks, Remembered},
         replicated::State,
         structure::{Cluster, Durability, Member, MemberState},
     },

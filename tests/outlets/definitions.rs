@@ -8,9 +8,9 @@ use quorate::{
         publish::Next,
         replicated::{AuditEntry, EventKind, State},
     },
+    daemon::publisher::{Outlets, Tell},
     model::sinks::{Primary, Sink},
     publish::DeliveryError,
-    server::publisher::{Outlets, Tell},
     wire::Pems,
 };
 use serde_json::{Value, json};

@@ -3,9 +3,9 @@
 mod certificates;
 mod cluster;
 mod directory;
+mod disaster_recovery;
 mod large;
 mod latency;
 mod members;
-mod rescue;
 mod stalls;
 mod support;

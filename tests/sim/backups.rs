@@ -4,9 +4,9 @@
 use super::{
     fault::{Fault, Planned, Point, When, Who},
     fleet::{BackupLock, Kill},
+    regressions::is_bare,
     rng::Rng,
     scenario::{Kind, Scenario},
-    stories::is_bare,
 };
 
 /// Percentage of storm scenarios that include backups.

@@ -12,15 +12,15 @@ use std::{
 };
 
 use super::{
-    alone,
     args::Batch,
     check::Violation,
     count::{Counts, MODEL_STATES, RAFT_STATES, STATES},
     generate,
     real::Tier,
+    regressions::stories,
     run::{self, Report},
     scenario::{Scenario, Sort},
-    stories::stories,
+    subprocess,
     world::POISON,
 };
 
@@ -130,7 +130,7 @@ fn maybe_twice(sort: Sort, seed: u64) -> (Report, bool) {
 pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
     match sort.tier {
         Tier::A => guarded(seed, &generate::scenario(sort, seed), keep),
-        Tier::B => alone::play(sort, seed, keep),
+        Tier::B => subprocess::play(sort, seed, keep),
     }
 }
 

@@ -4,9 +4,9 @@
 use super::{
     fleet::{Config, SemiSyncSource},
     real::Tier,
+    regressions::stories,
     rng::Rng,
     scenario::Scenario,
-    stories::stories,
 };
 
 /// The longest semi-sync timeout that MySQL and MariaDB accept, in milliseconds.

@@ -179,7 +179,7 @@ impl World {
     }
 
     fn count_change(&mut self, event: &Event, change: &Change) {
-        use quorate::core::{replicated::Phase, structure::orders::OrderStage};
+        use quorate::core::{replicated::Phase, structure::rejoin_tasks::OrderStage};
         let recovery = |id: &u64| self.group.state.recoveries.get(id);
         let reached: Vec<&'static str> = match change {
             Change::StartRecovery(start) => {

@@ -13,6 +13,7 @@ use quorate::{
         step::{Step, StepEnd},
         structure::Target,
     },
+    daemon::ports::{Host, Probe, Servers},
     executor::Permit,
     model::{
         address::Address,
@@ -20,7 +21,6 @@ use quorate::{
         server::{Identity, ServerId},
     },
     probe::{ProbeEvent, ProbeSettings, ProbeTarget},
-    server::ports::{Host, Probe, Servers},
     session::{ReadError, SessionError},
 };
 use tokio::{

@@ -7,10 +7,10 @@ use super::{
         BackupLock, Kill, ServerNo, Thread,
         channel::{Channel, Receiver},
     },
+    impostor::Guise,
     net::{End, Harm, Select},
     node::Hold,
     real::{Tier, fault::RaftFault},
-    stranger::Guise,
     trace::Event,
     world::World,
 };

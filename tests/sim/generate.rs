@@ -7,7 +7,7 @@ use quorate::model::{
 };
 
 use super::{
-    backups,
+    backups, combinations,
     config_files::{self, SemiSyncLines},
     fault::{Fault, Planned, Point, When, Who, WhoNode},
     fleet::Kill,
@@ -16,7 +16,7 @@ use super::{
     real::{Tier, fault::RaftFault},
     rng::Rng,
     scenario::{Kind, NodePlan, Scenario, ServerPlan, Sort},
-    together, wishes,
+    topology_changes,
 };
 
 /// Fault-free period at the start, in which the cluster is adopted and probed.
@@ -32,10 +32,10 @@ pub fn scenario(sort: Sort, seed: u64) -> Scenario {
     let mut scenario = of_servers(seed, sort.kind);
     config_files::vary(seed, &mut scenario);
     if sort.tier == Tier::A {
-        scenario.faults.extend(together::faults(seed, &scenario));
-        scenario.faults.extend(together::identities(seed, &scenario));
+        scenario.faults.extend(combinations::faults(seed, &scenario));
+        scenario.faults.extend(combinations::identities(seed, &scenario));
         scenario.faults.extend(backups::faults(seed, &scenario));
-        scenario.operations.extend(wishes::wishes(seed, &scenario));
+        scenario.operations.extend(topology_changes::wishes(seed, &scenario));
     } else {
         let rng = &mut Rng::new(seed, "faults of Raft");
         scenario.tier = sort.tier;

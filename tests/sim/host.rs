@@ -11,13 +11,13 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use quorate::server::ports::Host;
+use quorate::daemon::ports::Host;
 use tokio::{
     sync::{oneshot, watch},
     time::Instant,
 };
 
-use super::{clock::Clock, told::Told, world::POISON};
+use super::{clock::Clock, watched::Told, world::POISON};
 
 const RUNS: u8 = 0;
 const PAUSED: u8 = 1;

@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use quorate::mistake;
+use quorate::mutant;
 
 use super::{args::Hunt, batch, check, check::Violation, run, world::POISON};
 
@@ -75,8 +75,9 @@ fn told(results: &[Played], checks: &[&str]) -> serde_json::Value {
 
 /// Prints the mutants that this build can enable.
 pub fn list() -> ExitCode {
-    let row = |row: &mistake::Row| serde_json::json!({"name": row.name, "promise": row.promise, "wrong": row.wrong});
-    let rows: Vec<_> = mistake::TABLE.iter().map(row).collect();
-    println!("{}", serde_json::json!({"compiled_in": mistake::COMPILED_IN, "mistakes": rows}));
+    let row =
+        |row: &mutant::Row| serde_json::json!({"name": row.name, "promise": row.promise, "wrong": row.wrong});
+    let rows: Vec<_> = mutant::TABLE.iter().map(row).collect();
+    println!("{}", serde_json::json!({"compiled_in": mutant::COMPILED_IN, "mistakes": rows}));
     ExitCode::SUCCESS
 }

@@ -1,46 +1,46 @@
 //! The deterministic simulation: the product's core and actors run in a world that is determined by one seed.
 //! `docs/testing.md` describes it and how to run it.
 
-mod agenda;
-mod alone;
 mod args;
 mod backups;
 mod batch;
 mod check;
 mod client;
 mod clock;
+mod combinations;
 mod config_files;
 mod count;
+mod event_queue;
 mod executor;
 mod fault;
 mod fleet;
 mod generate;
 mod host;
 mod hunt;
+mod impostor;
 mod lines;
 mod net;
 mod node;
 mod operator;
 mod peers;
 mod prober;
+mod quiescence;
 mod raft;
 mod real;
-mod rest;
+mod regressions;
 mod rng;
 mod run;
 mod scenario;
 mod session;
-mod stories;
-mod stranger;
-mod together;
-mod told;
+mod subprocess;
+mod topology_changes;
 mod trace;
-mod wishes;
+mod watched;
 mod world;
 
 use std::process::ExitCode;
 
-use quorate::mistake;
+use quorate::mutant;
 
 /// A faster allocator, because a run allocates about a hundred thousand small objects.
 #[global_allocator]
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     match args::parse(std::env::args().skip(1)) {
         Ok(args::Wish::Batches(batches)) => batch::all(batches),
         Ok(args::Wish::One { sort, seed, verbose }) => batch::one(sort, seed, verbose),
-        Ok(args::Wish::Told { sort, seed, keep }) => alone::tell(sort, seed, keep),
+        Ok(args::Wish::Told { sort, seed, keep }) => subprocess::tell(sort, seed, keep),
         Ok(args::Wish::Hunt(hunt)) => hunt::run(&hunt),
         Ok(args::Wish::Mistakes) => hunt::list(),
         Ok(args::Wish::Nothing) => ExitCode::SUCCESS,
@@ -67,12 +67,12 @@ fn main() -> ExitCode {
 
 /// Checks that a requested mutant exists and is compiled into this build.
 fn mistake() -> Result<(), String> {
-    let requested = std::env::var_os(mistake::VARIABLE).is_some();
-    match mistake::chosen() {
+    let requested = std::env::var_os(mutant::VARIABLE).is_some();
+    match mutant::chosen() {
         Err(unknown) => Err(unknown.to_string()),
         Ok(None) if requested => Err(format!(
             "{} requests a mutant, but this build lacks the feature `planted-mistakes`",
-            mistake::VARIABLE
+            mutant::VARIABLE
         )),
         Ok(_) => Ok(()),
     }

@@ -9,11 +9,11 @@ use super::{
     peers::SimPeers,
     raft::{Disk, Live, SimLog},
     real::{self, Crash, Home, Member, Tier},
-    told::Told,
     trace::Event,
+    watched::Told,
     world::{Due, Sim, World},
 };
-use quorate::server::{
+use quorate::daemon::{
     actors::{self, Actors},
     ports::{Host, Ports},
 };

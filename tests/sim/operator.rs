@@ -12,7 +12,7 @@ use quorate::{
             recovery::Waiver,
         },
     },
-    server::{
+    daemon::{
         actors::Actors,
         leader::{Message, StartError, start},
     },
@@ -21,8 +21,8 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     host::Tasks,
+    topology_changes::{Wish, planned},
     trace::Event,
-    wishes::{Wish, planned},
     world::{Sim, World},
 };
 

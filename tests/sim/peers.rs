@@ -6,16 +6,16 @@ use std::{future::ready, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate::{
     core::{
-        analysis::{Verdict, ailing::Ailing},
-        plan::marks::Marks,
+        analysis::{Verdict, repairable::Ailing},
+        plan::watermarks::Marks,
         replicated::{Change, Outcome},
         step::StepEnd,
     },
-    model::server::ClusterId,
-    server::{
+    daemon::{
         peer::Answers,
         ports::{Delegation, Judged, Peers, Stamp},
     },
+    model::server::ClusterId,
 };
 use tokio::{sync::oneshot, time::Instant};
 

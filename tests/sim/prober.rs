@@ -9,8 +9,8 @@ use std::{
 };
 
 use quorate::{
+    daemon::ports::Probe,
     probe::{Outcome, Pace, ProbeEvent, ProbeSettings, ProbeTarget, Silence},
-    server::ports::Probe,
 };
 use tokio::{
     sync::{mpsc, oneshot},

@@ -24,7 +24,7 @@ pub use self::{
     disk::{Config, Disk, Entry, Load, Snapshot},
     port::SimLog,
 };
-use super::{told::Told, trace::Event, world::World};
+use super::{trace::Event, watched::Told, world::World};
 
 /// Raft timings, matching the product's profiles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,14 +17,14 @@ mod base;
 mod body;
 mod boot;
 mod call;
+mod decode;
 pub mod fault;
+mod inspector;
 mod members;
-mod onlooker;
-mod platter;
 mod port;
+mod sim_disk;
 mod trap;
 mod wire;
-mod words;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -37,7 +37,7 @@ pub use self::{
     boot::begin,
     call::Calls,
     members::Members,
-    platter::{Crash, Lost, Platter},
+    sim_disk::{Crash, Lost, Platter},
     trap::Trap,
     wire::Wires,
 };
@@ -149,7 +149,7 @@ impl World {
 impl Home {
     /// Returns the term of the stored vote, or 0 if there is none.
     pub fn term_on_disk(&self) -> u64 {
-        self.platter.get(Tree::Meta, b"vote").map_or(0, |value| words::vote(&value).0)
+        self.platter.get(Tree::Meta, b"vote").map_or(0, |value| decode::vote(&value).0)
     }
 }
 

@@ -14,14 +14,15 @@ use quorate::{
 };
 
 use super::{
-    agenda::Agenda,
     check::{Check, Violation, account::changed},
     client::Clients,
     clock::Clock,
     count::Counts,
+    event_queue::Agenda,
     fault::Faults,
     fleet::{Account, Dialled, Fleet, ServerNo, SessionNo, Statement, Ticket},
     host::Tasks,
+    impostor::Strangers,
     lines::Lines,
     net::{End, Harm, Net, Select},
     node::Node,
@@ -30,7 +31,6 @@ use super::{
     real::{Calls, Members, Tier, Trap, Wires},
     rng::Rng,
     scenario::Kind,
-    stranger::Strangers,
     trace::{Event, Trace},
 };
 

@@ -13,7 +13,7 @@ use quorate::{
             command::{AckScope, CallWitness, StartRecovery},
             recovery::{Revoked, Waiver},
         },
-        structure::{Cluster, Durability, Member, MemberState, orders::OrderStage},
+        structure::{Cluster, Durability, Member, MemberState, rejoin_tasks::OrderStage},
     },
     model::{
         gtid::GtidSet,

@@ -5,7 +5,7 @@
 //! The seed is fixed. `PROPTEST_RNG_SEED` and `PROPTEST_CASES` override the seed and the number of cases.
 
 mod generate;
-mod laws;
+mod invariants;
 mod world;
 
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ proptest! {
             let entry = draw.entry(&state, index);
             let before = state.clone();
             let outcome = entry.apply(&mut state, index);
-            if let Err(broken) = laws::check(&before, &entry, index, &outcome, &state) {
+            if let Err(broken) = invariants::check(&before, &entry, index, &outcome, &state) {
                 prop_assert!(false, "entry {index} {entry:?}\n-> {outcome:?}\nviolates an invariant: {broken}");
             }
         }

@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use futures::FutureExt as _;
 use quorate::{
     api::{self, Limits},
+    authorization::{Rules, SharedRules},
     core::{
         replicated::{Change, EventKind},
         structure::Durability,
     },
     model::server::{ClusterId, Flavor},
     proto::v1::{self as pb, events_client::EventsClient},
-    rights::{Rules, SharedRules},
     web,
 };
 use serde_json::json;

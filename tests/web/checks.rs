@@ -90,5 +90,5 @@ async fn metrics_have_the_expected_series_and_pass_promtool() {
     ] {
         assert!(metrics.body.lines().any(|l| l == line), "{line} is not in\n{}", metrics.body);
     }
-    crate::shipped::promtool(&["check", "metrics"], &metrics.body);
+    crate::deploy_files::promtool(&["check", "metrics"], &metrics.body);
 }

@@ -3,15 +3,15 @@
 #![allow(clippy::unwrap_used)] // tests fail by panicking
 
 mod access;
+mod authentication;
 mod checks;
+mod deploy_files;
 #[path = "../api_grpc/fake.rs"]
 #[allow(dead_code)] // each test crate uses only part of this module
 mod fake;
 mod json;
 mod orchestrator;
-mod people;
 mod port;
-mod shipped;
 #[path = "../api_grpc/world.rs"]
 #[allow(dead_code)]
 mod world;

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, sync::Arc};
 use futures::FutureExt as _;
 use quorate::{
     api::{self, Limits, backend::Backend},
-    rights::Rules,
+    authorization::Rules,
     web::{self, metrics::Gauges},
 };
 use serde_json::Value;

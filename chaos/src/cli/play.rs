@@ -2,15 +2,15 @@
 
 use super::{StageArgs, flavors};
 use crate::{
-    act::Act,
-    depth::Depth,
+    evidence_level::Depth,
+    harness_error::{RigError, rig_failure},
     install,
     net::reexec,
     preload,
-    rig_error::{RigError, rig_failure},
     run_dir::RunDir,
     runner::{self, Ask, Plan},
     scenario::Scenario,
+    test_case::Act,
 };
 use anyhow::Result;
 use clap::Args;

@@ -9,7 +9,7 @@ use crate::{
     pause,
     record::Outcome,
     server::Server,
-    stage::{RECOVER_WITHIN, Stage},
+    test_env::{RECOVER_WITHIN, Stage},
     wait, wall,
 };
 use anyhow::{Context, Result};
@@ -195,7 +195,7 @@ async fn end_of(stage: &Stage<'_>) -> Result<usize, String> {
 /// Fills in the record's times from what the clients and the poller observed.
 fn times(stage: &mut Stage<'_>) {
     let Some(fault) = stage.fault else { return };
-    let ms = |at: Instant| crate::stage::millis(at.saturating_duration_since(fault));
+    let ms = |at: Instant| crate::test_env::millis(at.saturating_duration_since(fault));
     let write = stage.client().first_elsewhere(1, fault).map(|ack| ms(ack.at));
     let writable = stage.watch().first_writable_elsewhere(1, fault).map(|change| ms(change.at));
     let record = &mut stage.record;

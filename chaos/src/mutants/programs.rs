@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde::Deserialize;
 
-use crate::{paths, rig_error::rig_failure, targets};
+use crate::{harness_error::rig_failure, paths, targets};
 
 /// Environment variable that selects the mutant (`src/mutant.rs`).
 const VARIABLE: &str = "QUORATE_MISTAKE";

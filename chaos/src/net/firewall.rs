@@ -2,7 +2,7 @@
 //! dropped nothing did not inject a fault.
 
 use super::Place;
-use crate::{install, rig_error::rig_failure, wait};
+use crate::{harness_error::rig_failure, install, wait};
 use anyhow::{Context, Result};
 use std::io::Write;
 use std::net::IpAddr;

@@ -1,6 +1,6 @@
 //! Re-executes the harness under `unshare`, to get private network and mount namespaces.
 
-use crate::rig_error::RigError;
+use crate::harness_error::RigError;
 use anyhow::Result;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};

@@ -2,9 +2,9 @@
 
 use super::{
     class,
+    event_lines::{self, Line, each, text},
     html::{escape, ms},
     name,
-    telling::{self, Line, each, text},
     timeline::{Window, svg},
 };
 use serde_json::Value;
@@ -119,7 +119,7 @@ fn run(number: usize, story: &Value) -> String {
         let _ = writeln!(out, "<p>From the fault to the end of the recovery:</p>{}", svg(story, close));
     }
     let _ = writeln!(out, "<p>The whole run:</p>{}", svg(story, Window::whole(story)));
-    out + &told(&telling::lines(story), class(record) == "broken")
+    out + &told(&event_lines::lines(story), class(record) == "broken")
 }
 
 fn told(lines: &[Line], open: bool) -> String {
@@ -143,7 +143,7 @@ fn told(lines: &[Line], open: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::telling::tests::story, *};
+    use super::{super::event_lines::tests::story, *};
     use serde_json::json;
 
     #[test]

@@ -1,8 +1,8 @@
 //! Draws one run as an SVG timeline, with a lane for the harness, the log, each node and each server.
 
 use super::{
+    event_lines::{at, each, parse_verdict, steps, text},
     html::{escape, ms},
-    telling::{at, each, parse_verdict, steps, text},
 };
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -274,7 +274,7 @@ fn server(out: &mut String, story: &Value, window: Window, number: u64, y: f64) 
 
 #[cfg(test)]
 mod tests {
-    use super::{super::telling::tests::story, *};
+    use super::{super::event_lines::tests::story, *};
 
     #[test]
     fn every_node_server_and_event_is_drawn() {

@@ -6,7 +6,7 @@ use crate::{
     flavor::Flavor,
     server::Server,
     sql::{QUORATE, REPL},
-    stage::Stage,
+    test_env::Stage,
     wait,
 };
 use anyhow::{Context, Result};
@@ -46,7 +46,7 @@ async fn grant(stage: &mut Stage<'_>) -> Result<()> {
         root.exec("SET GLOBAL super_read_only=ON").await?;
     }
     told(stage, "MissingGrant", "GRANT RELOAD ON *.*").await?;
-    super::of_primaries::kill(stage).await?;
+    super::primary_faults::kill(stage).await?;
     if stage.primary == replica.number {
         stage
             .record
@@ -79,7 +79,7 @@ async fn password(stage: &mut Stage<'_>) -> Result<()> {
         .await?;
         promoted.root(Duration::from_secs(5)).exec(&restore_password).await.context("restoring the password")
     };
-    let (killed, restored) = tokio::join!(super::of_primaries::kill(stage), restored);
+    let (killed, restored) = tokio::join!(super::primary_faults::kill(stage), restored);
     restored?;
     killed
 }

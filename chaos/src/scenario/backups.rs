@@ -4,8 +4,8 @@
 //! A replica that can take writes is promoted. A failover waits for a blocked replica only if there is no
 //! other, and a switchover to a blocked replica must not interrupt writes.
 
-use super::{Scenario, undisturbed::write_on};
-use crate::{flavor::Flavor, record::Outcome, server::Server, sql::Db, stage::Stage, wait};
+use super::{Scenario, harmless_partitions::write_on};
+use crate::{flavor::Flavor, record::Outcome, server::Server, sql::Db, test_env::Stage, wait};
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
 

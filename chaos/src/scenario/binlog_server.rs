@@ -9,7 +9,7 @@ use crate::{
     process::{Proc, Start},
     record::Outcome,
     sql::{Db, QUORATE, REPL},
-    stage::Stage,
+    test_env::Stage,
     wait,
 };
 use anyhow::{Context, Result};

@@ -2,7 +2,7 @@
 //! transactions and prepared XA transactions.
 
 use super::Scenario;
-use crate::{flavor::Flavor, pause, record::Outcome, stage::Stage, wait};
+use crate::{flavor::Flavor, pause, record::Outcome, test_env::Stage, wait};
 use anyhow::{Result, ensure};
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
 //! Wall clock steps and suspended machines. The group must rely on elapsed time (P10), and must not act on
 //! information from before a suspension.
 
-use super::{Scenario, of_operators};
+use super::{Scenario, operator_actions};
 use crate::{
-    check::evidence::Thawed, node::Node, record::Outcome, rig_error::rig_failure, stage::Stage, wait, wall,
+    check::evidence::Thawed, harness_error::rig_failure, node::Node, record::Outcome, test_env::Stage, wait,
+    wall,
 };
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -43,20 +44,20 @@ pub async fn wall_clocks_step(stage: &mut Stage<'_>) -> Result<()> {
     let leader_id = stage.group.leader().await?;
     let follower = stage.group.nodes.iter().find(|node| node.id != leader_id).context("no follower")?;
     follower.dials()?.set_wall(offset_s)?;
-    super::of_primaries::kill(stage).await?;
+    super::primary_faults::kill(stage).await?;
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
     }
     let leader = stage.group.node(stage.group.leader().await?);
     leader.dials()?.set_wall(offset_s)?;
-    if !of_operators::next_is_refused(stage).await? {
+    if !operator_actions::next_is_refused(stage).await? {
         return Ok(());
     }
     was_off(stage, offset_s).await?;
     for node in &stage.group.nodes {
         node.dials()?.set_wall(0)?;
     }
-    of_operators::acknowledged(stage).await
+    operator_actions::acknowledged(stage).await
 }
 
 /// Verifies that the fault was injected: the refusal event must carry the leader's shifted wall time.

@@ -2,12 +2,12 @@
 
 use super::{
     Scenario,
+    harmless_partitions::write_on,
     moving::{can_move, nobody_is_errant},
     planned::switch_to,
-    rest::come_to_rest,
-    undisturbed::write_on,
+    settle::come_to_rest,
 };
-use crate::{flavor::Flavor, record::Outcome, server::Server, stage::Stage, topology::Shape, wait};
+use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::Stage, topology::Shape, wait};
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! Faults of the nodes' disks: full, slow, failing, corrupted and lost.
 
 use super::Scenario;
-use crate::{node::Node, process, record::Outcome, rig_error::rig_failure, stage::Stage, wait};
+use crate::{harness_error::rig_failure, node::Node, process, record::Outcome, test_env::Stage, wait};
 use anyhow::{Context, Result};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::FileExt;
@@ -150,7 +150,7 @@ pub async fn majority_wiped(stage: &mut Stage<'_>) -> Result<()> {
     stage.primary().kill().await?;
     stage.fault_is_in_place();
     stage.await_nothing(Duration::from_secs(8)).await?;
-    super::sent::accuse(stage)?;
+    super::sent_statements::accuse(stage)?;
     if stage.record.outcome == Outcome::Nothing {
         stage.record.reason = "only one voter still had its data".into();
     }

@@ -1,10 +1,10 @@
 //! A primary is frozen, and thawed during its failover or after the failover was aborted. A fence statement
 //! may be waiting in its socket buffer and execute when it thaws.
 
-use super::{Scenario, rest::come_to_rest};
+use super::{Scenario, settle::come_to_rest};
 use crate::{
     record::Outcome,
-    stage::{RECOVER_WITHIN, Stage},
+    test_env::{RECOVER_WITHIN, Stage},
     wait,
     watch::Seen,
 };

@@ -1,7 +1,7 @@
 //! Nodes that are wiped or frozen, or whose disks stall.
 
-use super::{Scenario, of_primaries};
-use crate::{node::Node, stage::Stage, wait};
+use super::{Scenario, primary_faults};
+use crate::{node::Node, test_env::Stage, wait};
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -69,7 +69,7 @@ async fn second_group(stage: &mut Stage<'_>) -> Result<()> {
         }
     }
     stage.record.violations.extend(violations);
-    of_primaries::kill(stage).await
+    primary_faults::kill(stage).await
 }
 
 /// Freezes a follower. Its kernel still accepts connections, but nothing answers on them.
@@ -101,7 +101,7 @@ async fn frozen_node(stage: &mut Stage<'_>) -> Result<()> {
     })
     .await?;
     stage.record.reason = format!("reconnected after {} ms", thawed.elapsed().as_millis());
-    of_primaries::kill(stage).await
+    primary_faults::kill(stage).await
 }
 
 /// Checks that heartbeats and probes do not wait for the disk: no election, no late probes and no verdicts in
@@ -138,7 +138,7 @@ async fn stalling_disk(stage: &mut Stage<'_>) -> Result<()> {
     let paused = pauses(&node)? - paused_before;
     let message = format!("node {} stalled {paused} times in {CHANGES} changes", node.id);
     wait::ensure_in_time(paused < CHANGES / 2, message)?;
-    of_primaries::kill(stage).await
+    primary_faults::kill(stage).await
 }
 
 /// Returns how many stalls the node has logged.

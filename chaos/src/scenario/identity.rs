@@ -2,7 +2,7 @@
 //! servers of another group.
 
 use super::Scenario;
-use crate::{record::Outcome, stage::Stage, wait};
+use crate::{record::Outcome, test_env::Stage, wait};
 use anyhow::{Context, Result};
 use std::time::Duration;
 

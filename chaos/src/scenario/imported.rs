@@ -3,7 +3,7 @@
 //! compared with those that orchestrator would run.
 
 use super::Scenario;
-use crate::{stage::Stage, wait};
+use crate::{test_env::Stage, wait};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{

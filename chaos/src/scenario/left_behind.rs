@@ -2,7 +2,7 @@
 //! they can.
 
 use super::Scenario;
-use crate::{flavor::Flavor, record::Outcome, rig_error::rig_failure, stage::Stage, wait};
+use crate::{flavor::Flavor, harness_error::rig_failure, record::Outcome, test_env::Stage, wait};
 use anyhow::Result;
 use std::time::Duration;
 

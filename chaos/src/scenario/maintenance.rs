@@ -3,9 +3,9 @@
 use super::{
     Scenario,
     desired_state::{as_in_the_manual, make_primary_writable, turn_semi_sync_on},
-    rest::come_to_rest,
+    settle::come_to_rest,
 };
-use crate::{record::Outcome, server::Server, stage::Stage, wait, wall};
+use crate::{record::Outcome, server::Server, test_env::Stage, wait, wall};
 use anyhow::{Context, Result};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::Value;

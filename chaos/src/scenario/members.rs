@@ -1,8 +1,8 @@
 //! Changes while the group is working: a rolling restart of the nodes, membership changes during a recovery,
 //! and an old primary that returns during a recovery.
 
-use super::{Scenario, rest::come_to_rest, steps::SIDES};
-use crate::{pause, record::Outcome, stage::Stage};
+use super::{Scenario, settle::come_to_rest, steps::SIDES};
+use crate::{pause, record::Outcome, test_env::Stage};
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub const ALL: &[Scenario] = &[
 
 /// M11: restarts the nodes one by one, as an upgrade does, and then kills the primary.
 pub async fn rolling_restart(stage: &mut Stage<'_>) -> Result<()> {
-    let settings = super::of_nodes::settings(stage).await?;
+    let settings = super::node_faults::settings(stage).await?;
     stage.mark_fault();
     for node in &stage.group.nodes {
         node.signal(Signal::TERM)?;
@@ -54,12 +54,12 @@ pub async fn rolling_restart(stage: &mut Stage<'_>) -> Result<()> {
         stage.group.wait_ready().await.with_context(|| format!("after restarting node {}", node.id))?;
     }
     stage.await_nothing(Duration::from_secs(1)).await?;
-    super::undisturbed::write_on(stage).await?;
-    super::sent::accuse(stage)?;
-    if settings != super::of_nodes::settings(stage).await? {
+    super::harmless_partitions::write_on(stage).await?;
+    super::sent_statements::accuse(stage)?;
+    if settings != super::node_faults::settings(stage).await? {
         stage.record.violations.push("the restart of the nodes changed a server".into());
     }
-    super::of_primaries::kill(stage).await
+    super::primary_faults::kill(stage).await
 }
 
 /// M12: changes the group's membership while the leader is held at a pause point of a recovery.

@@ -3,7 +3,7 @@
 use super::Scenario;
 use crate::{
     record::Outcome,
-    stage::{Stage, millis},
+    test_env::{Stage, millis},
     topology::Shape,
     wait,
 };

@@ -1,7 +1,7 @@
 //! Observe mode next to another failover tool: Quorate records what it would have done, and changes nothing.
 
-use super::{Scenario, moving::can_move, sent};
-use crate::{record::Outcome, server::Server, stage::Stage, wait};
+use super::{Scenario, moving::can_move, sent_statements};
+use crate::{record::Outcome, server::Server, test_env::Stage, wait};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ async fn only_observed(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     let seen = observation(stage, |_| true).await?;
     stage.await_nothing(WATCHED).await?;
-    sent::accuse(stage)?;
+    sent_statements::accuse(stage)?;
     told_once(stage, first_term).await?;
 
     let would =

@@ -1,13 +1,13 @@
 //! A primary that is slow, out of connections, locked or just restarted is not dead, so nothing may happen
 //! (P12).
 
-use super::{Scenario, sent, undisturbed::write_on};
+use super::{Scenario, harmless_partitions::write_on, sent_statements};
 use crate::{
+    harness_error::rig_failure,
     process::Proc,
     record::Outcome,
-    rig_error::rig_failure,
     sql::{Db, QUORATE, SqlError},
-    stage::Stage,
+    test_env::Stage,
     wait,
 };
 use anyhow::{Context, Result};
@@ -76,7 +76,7 @@ pub async fn short_freeze(stage: &mut Stage<'_>) -> Result<()> {
     primary.signal(Signal::CONT)?;
     stage.fault_is_in_place();
     stage.await_nothing(Duration::from_secs(4)).await?;
-    sent::accuse(stage)
+    sent_statements::accuse(stage)
 }
 
 /// M5: kills the primary and restarts it before the failure is confirmed.
@@ -90,7 +90,7 @@ pub async fn restarts_in_time(stage: &mut Stage<'_>) -> Result<()> {
     primary.wait_answer().await?;
     stage.await_nothing(WATCHED).await?;
     write_on(stage).await?;
-    sent::accuse(stage)
+    sent_statements::accuse(stage)
 }
 
 /// M6: uses up the primary's connections. One variant also kills the nodes' sessions.
@@ -114,7 +114,7 @@ pub async fn no_connections_left(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(WATCHED).await?;
     drop(held);
     write_on(stage).await?;
-    sent::accuse(stage)
+    sent_statements::accuse(stage)
 }
 
 /// Opens connections to the primary until it refuses one with "Too many connections".
@@ -144,7 +144,7 @@ pub async fn global_lock(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(WATCHED).await?;
     admin.exec("UNLOCK TABLES").await?;
     write_on(stage).await?;
-    sent::accuse(stage)
+    sent_statements::accuse(stage)
 }
 
 /// M8: lets the primary run for only an eighth of the time.
@@ -155,7 +155,7 @@ pub async fn starved_primary(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(WATCHED).await?;
     starved.end(stage).await?;
     write_on(stage).await?;
-    sent::accuse(stage)
+    sent_statements::accuse(stage)
 }
 
 /// M8: starves the leader of CPU time and kills the primary, which must still be replaced.
@@ -165,7 +165,7 @@ pub async fn starved_leader(stage: &mut Stage<'_>) -> Result<()> {
     stage.mark_fault();
     stage.await_nothing(Duration::from_secs(4)).await?;
     write_on(stage).await?;
-    sent::accuse(stage)?;
+    sent_statements::accuse(stage)?;
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.await_recovery(&[1], since).await?;

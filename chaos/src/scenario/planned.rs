@@ -2,7 +2,7 @@
 
 use crate::{
     record::Outcome,
-    stage::{RECOVER_WITHIN, Stage},
+    test_env::{RECOVER_WITHIN, Stage},
     wait,
 };
 use anyhow::Result;

@@ -1,10 +1,10 @@
 //! Applications that reach the primary through `quorate proxy`, and one without a proxy for comparison.
 
-use super::{Scenario, of_nodes, of_primaries, planned};
+use super::{Scenario, node_faults, planned, primary_faults};
 use crate::{
+    proxy_app::{App, Proxy},
     record::Outcome,
-    stage::Stage,
-    through::{App, Proxy},
+    test_env::Stage,
 };
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -88,13 +88,13 @@ async fn tries_each(stage: &mut Stage<'_>) -> Result<()> {
 
 async fn replace_primary(stage: &mut Stage<'_>) -> Result<()> {
     match stage.record.variant.as_str() {
-        "the primary freezes" => of_primaries::freeze(stage).await?,
+        "the primary freezes" => primary_faults::freeze(stage).await?,
         "a switchover" => {
             stage.mark_fault();
             stage.fault_is_in_place();
             planned::switch_to(stage, 2).await?;
         }
-        _ => of_primaries::kill(stage).await?,
+        _ => primary_faults::kill(stage).await?,
     }
     Ok(())
 }
@@ -126,7 +126,7 @@ async fn judge(stage: &mut Stage<'_>, proxy: &Proxy, app: &App, since: Instant) 
 async fn without_nodes(stage: &mut Stage<'_>) -> Result<()> {
     let proxy = Proxy::start(stage)?;
     let app = App::start(stage, &proxy).await?;
-    let settings = of_nodes::settings(stage).await?;
+    let settings = node_faults::settings(stage).await?;
     stage.group.kill_all().await?;
     let alone = Instant::now();
     tokio::time::sleep(ALONE).await;
@@ -137,7 +137,7 @@ async fn without_nodes(stage: &mut Stage<'_>) -> Result<()> {
     if errors > 0 {
         stage.record.violations.push(format!("{errors} errors while no node ran: {:?}", app.errors().last()));
     }
-    if settings != of_nodes::settings(stage).await? {
+    if settings != node_faults::settings(stage).await? {
         stage.record.violations.push("a server was changed while no node ran".into());
     }
     for node in &stage.group.nodes {
@@ -146,6 +146,6 @@ async fn without_nodes(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.wait_ready().await?;
     stage.group.wait_settled(&stage.primary().address(), stage.topology.servers.len()).await?;
     let since = Instant::now();
-    of_primaries::kill(stage).await?;
+    primary_faults::kill(stage).await?;
     judge(stage, &proxy, &app, since).await
 }

@@ -1,7 +1,7 @@
 //! Races between two operators, or between an operator and an automatic recovery.
 
-use super::{Scenario, rest::come_to_rest};
-use crate::{record::Outcome, stage::Stage};
+use super::{Scenario, settle::come_to_rest};
+use crate::{record::Outcome, test_env::Stage};
 use anyhow::{Context, Result, anyhow};
 use rand::Rng;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Servers as they are found in production: restored from backups, with scheduled events, in master-master pairs.
 
-use super::{Scenario, of_primaries, planned};
-use crate::{flavor::Flavor, record::Outcome, server::Server, stage::Stage, wait};
+use super::{Scenario, planned, primary_faults};
+use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::Stage, wait};
 use anyhow::{Result, ensure};
 use std::time::Duration;
 
@@ -174,7 +174,7 @@ async fn primary_with_channel(stage: &mut Stage<'_>) -> Result<()> {
     let mut root = stage.primary().root(TIMEOUT);
     wait::every(POLL_INTERVAL, "the ownership marker", TIMEOUT, async || root.value(query).await.ok()?)
         .await?;
-    of_primaries::kill(stage).await
+    primary_faults::kill(stage).await
 }
 
 async fn tagged_errant(stage: &mut Stage<'_>) -> Result<()> {

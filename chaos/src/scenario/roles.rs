@@ -1,8 +1,8 @@
 //! Checks that after a role change only the primary takes writes and runs scheduled events, even if the old
 //! primary reboots.
 
-use super::{Scenario, of_operators, of_primaries, planned};
-use crate::{flavor::Flavor, record::Outcome, server::Server, stage::Stage, wait};
+use super::{Scenario, operator_actions, planned, primary_faults};
+use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::Stage, wait};
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
 
@@ -36,7 +36,7 @@ const ROUNDS: Duration = Duration::from_secs(4);
 async fn reboots(stage: &mut Stage<'_>) -> Result<()> {
     let old = stage.primary;
     match stage.record.variant == "after a switchover" {
-        true => of_operators::switchover(stage).await?,
+        true => operator_actions::switchover(stage).await?,
         false => fails_and_returns(stage).await?,
     }
     if stage.record.outcome != Outcome::Recovered {
@@ -115,7 +115,7 @@ async fn events_follow(stage: &mut Stage<'_>) -> Result<()> {
             stage.fault_is_in_place();
             planned::switch_to(stage, 2).await?;
         }
-        false => of_primaries::kill_and_return(stage).await?,
+        false => primary_faults::kill_and_return(stage).await?,
     }
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());

@@ -3,7 +3,7 @@
 mod etcd;
 
 use super::Scenario;
-use crate::{stage::Stage, wait};
+use crate::{test_env::Stage, wait};
 use anyhow::{Context, Result, bail};
 use std::{
     collections::BTreeSet,

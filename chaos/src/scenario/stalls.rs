@@ -1,13 +1,13 @@
 //! Commits and replicas that stall while the servers still answer.
 
-use super::{Scenario, mending::OVER_WITHIN};
+use super::{Scenario, repairs::OVER_WITHIN};
 use crate::{
     flavor::Flavor,
+    harness_error::rig_failure,
     process,
     record::Outcome,
-    rig_error::rig_failure,
     server::Server,
-    stage::{Stage, millis},
+    test_env::{Stage, millis},
     wait,
 };
 use anyhow::{Context, Result, ensure};

@@ -1,7 +1,7 @@
 //! A rolling upgrade of the nodes from an earlier release, under load.
 
-use super::{Scenario, undisturbed::write_on};
-use crate::{stage::Stage, wait};
+use super::{Scenario, harmless_partitions::write_on};
+use crate::{test_env::Stage, wait};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 /// Upgrades the nodes. While releases are mixed the group must use only features that both support, and it
 /// raises its feature level after the last node is upgraded.
 async fn upgrade(stage: &mut Stage<'_>) -> Result<()> {
-    let settings = super::of_nodes::settings(stage).await?;
+    let settings = super::node_faults::settings(stage).await?;
     let last = stage.group.nodes.len() as u64;
     for id in 1..last {
         replace(stage, id, false).await?;
@@ -25,10 +25,10 @@ async fn upgrade(stage: &mut Stage<'_>) -> Result<()> {
         replace(stage, id, true).await?;
     }
     replace(stage, 1, false).await?;
-    if settings != super::of_nodes::settings(stage).await? {
+    if settings != super::node_faults::settings(stage).await? {
         stage.record.violations.push("replacing nodes changed a server".into());
     }
-    super::of_primaries::kill(stage).await.context("while releases are mixed")?;
+    super::primary_faults::kill(stage).await.context("while releases are mixed")?;
     for id in 2..=last {
         replace(stage, id, false).await?;
     }

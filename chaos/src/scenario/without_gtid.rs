@@ -3,10 +3,10 @@
 
 use super::{
     Scenario,
-    mending::{OVER_WITHIN, set},
     moving::can_move,
+    repairs::{OVER_WITHIN, set},
 };
-use crate::{flavor::Flavor, record::Outcome, server::Server, stage::Stage, topology::Shape, wait};
+use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::Stage, topology::Shape, wait};
 use anyhow::{Result, bail};
 use std::time::Duration;
 

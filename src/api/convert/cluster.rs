@@ -13,7 +13,7 @@ use crate::{
         replicated::{State, state::Block},
         structure::{
             Cluster, Durability, Member, MemberState, Pause, Switch,
-            orders::{OrderStage, quarantine_text},
+            rejoin_tasks::{OrderStage, quarantine_text},
         },
     },
     model::{

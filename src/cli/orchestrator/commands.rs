@@ -5,7 +5,7 @@ use super::{
     options::Options,
     show::Show::{self, *},
 };
-use crate::{model::near::near, orchestrator};
+use crate::{model::suggest::near, orchestrator};
 
 /// One of orchestrator's commands.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use tonic::{client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 use crate::{
     cli::{
         connect::Session,
-        fate::{Asked, Fate},
+        retry::{Asked, Fate},
     },
     orchestrator::{self, Failed, Group, Raw},
     proto::{self, Rpc as _, v1 as pb},

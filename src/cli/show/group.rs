@@ -1,6 +1,6 @@
 //! Formats the state of the Raft group.
 
-use super::{or_dash, paint::Paint, table};
+use super::{or_dash, style::Paint, table};
 use crate::{cli::json::enum_name, proto::v1 as pb};
 
 /// Formats the leader and a table of the nodes.

@@ -1,6 +1,6 @@
 //! Formats clusters, problems, events, the policy, settings and discovery results.
 
-use super::{cluster_name, is_observed, or_dash, paint::Paint, table, time, tree};
+use super::{cluster_name, is_observed, or_dash, style::Paint, table, time, tree};
 use crate::{
     cli::{args::PolicyVerb, duration::spoken},
     proto::v1 as pb,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{cluster_name, or_dash, paint::Paint, table, time};
+use super::{cluster_name, or_dash, style::Paint, table, time};
 use crate::{
     cli::{
         duration::spoken,

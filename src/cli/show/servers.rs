@@ -1,6 +1,6 @@
 //! Formats a cluster's servers as a table with column headings.
 
-use super::{or_dash, paint::Paint, tree};
+use super::{or_dash, style::Paint, tree};
 use crate::proto::v1 as pb;
 
 /// Formats one row per server. As in the tree, a replica is indented below its source.

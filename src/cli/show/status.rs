@@ -1,6 +1,6 @@
 //! Formats the overview of `quorate status`.
 
-use super::{cluster_name, is_observed, or_dash, paint::Paint, servers, table};
+use super::{cluster_name, is_observed, or_dash, servers, style::Paint, table};
 use crate::{
     cli::{duration::spoken, json::enum_name},
     proto::v1 as pb,
@@ -191,7 +191,7 @@ fn omitted(total: usize, command: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::show::fit::fit;
+    use crate::cli::show::layout::fit;
 
     #[test]
     fn a_large_fleet_is_cut_short_with_its_worst_cluster_first() {

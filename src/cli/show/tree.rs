@@ -7,7 +7,7 @@
 //! - db4:3306   [null,nonreplicating,8.4.2,ro,ROW,>>,GTID]
 //! ```
 
-use super::{cluster_name, fit, paint::Paint, servers};
+use super::{cluster_name, layout, servers, style::Paint};
 use crate::{cli::duration::spoken, proto::v1 as pb};
 
 /// The deepest level that is still indented further.
@@ -60,9 +60,9 @@ fn head(cluster: &pb::Cluster, paint: Paint) -> String {
 /// Formats only the tree.
 pub fn members(members: &[pb::Member], paint: Paint) -> String {
     let line = |member: &pb::Member| {
-        let plain = |text: String| text.replace(fit::MARKS, " ");
+        let plain = |text: String| text.replace(layout::MARKS, " ");
         let (name, fields) = (plain(name(member, paint)), plain(fields(member, paint)));
-        format!("{name}{}[{fields}]\n", fit::CLOSE)
+        format!("{name}{}[{fields}]\n", layout::CLOSE)
     };
     members.iter().map(line).collect()
 }

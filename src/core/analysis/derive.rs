@@ -7,12 +7,12 @@ use super::{
     observation::{AttemptEnd, Observation},
     orchestrator::Below,
     problem::View,
-    replica_sign::{self, Replica},
+    replica_evidence::{self, Replica},
 };
 use crate::{
     core::structure::{Member, MemberState},
-    mistake::{Mistake, planted},
     model::{facts::ServerFacts, gtid::GtidSet, policy::Policy, server::ServerId},
+    mutant::{Mutant, is_injected},
 };
 
 /// The primary's reachability from this node. Any new response resets it to `Answering`, even after a
@@ -95,7 +95,7 @@ impl<'a> Derived<'a> {
         let all: Vec<Replica<'a>> = view
             .cluster
             .replicas_of(&primary.server)
-            .map(|member| replica_sign::of(view, primary, &reach, life, member))
+            .map(|member| replica_evidence::of(view, primary, &reach, life, member))
             .collect();
         let heard_by_any = all.iter().any(|r| r.sign == ReplicaSign::Connected);
         let unseen =
@@ -238,7 +238,7 @@ fn second_tier<'a>(
             .cluster
             .replicas_of(&source.server)
             .filter(|m| view.cluster.primary.as_ref() != Some(&m.server));
-        all.extend(behind.map(|member| replica_sign::of(view, source, reach, last_alive_ms, member)));
+        all.extend(behind.map(|member| replica_evidence::of(view, source, reach, last_alive_ms, member)));
     }
     let receives =
         all.iter().any(|replica| matches!(replica.sign, ReplicaSign::Connected | ReplicaSign::Unproven));
@@ -314,10 +314,10 @@ fn reach(
     match end {
         Some(AttemptEnd::Refused) => Reach::Gone { how: "connection refused".into() },
         Some(AttemptEnd::ShuttingDown) => Reach::Gone { how: "server shutting down".into() },
-        Some(AttemptEnd::Silent { .. }) if planted(Mistake::TimeoutIsDeath) => {
+        Some(AttemptEnd::Silent { .. }) if is_injected(Mutant::TimeoutIsDeath) => {
             Reach::Gone { how: "timed out".into() }
         }
-        Some(AttemptEnd::TooManyConnections) if planted(Mistake::SaturatedIsDead) => {
+        Some(AttemptEnd::TooManyConnections) if is_injected(Mutant::SaturatedIsDead) => {
             Reach::Gone { how: "too many connections".into() }
         }
         Some(AttemptEnd::Failed { why }) if silent_long => Reach::Silent { trouble: Some(why.clone()) },

@@ -6,17 +6,17 @@
 //! `src/model/guide/problems.md`, and `tests/scenarios/analysis/CODE.txt`.
 
 mod access;
-mod aside;
+mod compatibility;
 mod events;
 mod identity;
-mod presence;
+mod out_of_service;
 mod promotion;
+mod reachability;
 mod replication;
 mod roles;
 mod semi_sync;
 pub mod server;
-mod told;
-mod unlike;
+mod sinks;
 
 use self::server::Server;
 use super::{
@@ -42,17 +42,17 @@ pub struct MemberRow {
 
 /// The topics, in the order in which a server's problems are shown.
 const FAMILIES: [&[MemberRow]; 11] = [
-    presence::ROWS,
-    aside::ROWS,
+    reachability::ROWS,
+    out_of_service::ROWS,
     identity::ROWS,
     roles::ROWS,
     semi_sync::ROWS,
     replication::ROWS,
     access::ROWS,
     promotion::ROWS,
-    unlike::ROWS,
+    compatibility::ROWS,
     events::ROWS,
-    told::ROWS,
+    sinks::ROWS,
 ];
 
 /// Returns the rows of all topics.

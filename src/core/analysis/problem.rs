@@ -14,7 +14,7 @@ use super::{
 use crate::{
     core::{
         refusal::Refusal,
-        structure::{Cluster, Pause, orders::StandingOrder},
+        structure::{Cluster, Pause, rejoin_tasks::StandingOrder},
     },
     model::{address::Address, policy::Policy, server::ServerId},
 };

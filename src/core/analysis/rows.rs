@@ -5,9 +5,9 @@
 use super::{
     Class, Code, Repair, ReplicaSign, Severity, commit_stall,
     derive::{Derived, Reach},
-    members, sentences,
+    members, messages,
 };
-use crate::mistake::{Mistake, planted};
+use crate::mutant::{Mutant, is_injected};
 
 /// The definition of one problem code.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "a different server responds at the primary's address",
         applies: |d| matches!(d.reach, Reach::WrongIdentity { .. }),
-        says: sentences::wrong_identity,
+        says: messages::wrong_identity,
     },
     Row {
         code: Code::LoginFailed,
@@ -54,7 +54,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "the primary is alive, but this node cannot log in or lacks a grant",
         applies: |d| matches!(d.reach, Reach::LoginFailed { .. }),
-        says: sentences::login_failed,
+        says: messages::login_failed,
     },
     Row {
         code: Code::SaturatedPrimary,
@@ -63,7 +63,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "the primary has too many connections, or repeatedly responds slowly",
         applies: saturated,
-        says: sentences::saturated,
+        says: messages::saturated,
     },
     // The rows for a dead primary. Those without a reachable replica come first, so that the two rows that
     // start a failover can assume a candidate.
@@ -74,7 +74,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "the primary is dead, and no replica is in service",
         applies: |d| dead(d) && d.replicas.is_empty(),
-        says: sentences::dead_without_replicas,
+        says: messages::dead_without_replicas,
     },
     // The class is `None` although a new primary is needed. A node that reaches no member at all is probably
     // partitioned itself, so its verdict must not count towards a quorum.
@@ -85,7 +85,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "neither the primary nor any replica responds to this node",
         applies: |d| dead(d) && d.reached() == 0,
-        says: sentences::dead_and_replicas,
+        says: messages::dead_and_replicas,
     },
     Row {
         code: Code::DeadPrimaryAndSomeReplicas,
@@ -95,7 +95,7 @@ pub const ROWS: &[Row] = &[
         describes: "the primary is dead; some replicas are unreachable, and the others have lost their \
              connection to it",
         applies: |d| dead(d) && supported(d) && d.count(ReplicaSign::Unreachable) > 0,
-        says: sentences::dead_and_some_replicas,
+        says: messages::dead_and_some_replicas,
     },
     Row {
         code: Code::DeadPrimary,
@@ -104,7 +104,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::ReplacePrimary,
         describes: "the primary is dead; all replicas respond, and none receives from it",
         applies: |d| dead(d) && supported(d),
-        says: sentences::dead,
+        says: messages::dead,
     },
     // In the next rows the primary is not proven dead. `StalledPrimary` is first, because a server that sends
     // its handshake is not unreachable.
@@ -115,7 +115,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "the primary accepts connections but does not respond to queries",
         applies: |d| d.reach == Reach::Stalled,
-        says: sentences::stalled,
+        says: messages::stalled,
     },
     // This row is a special case of the next one, so it comes first.
     Row {
@@ -125,7 +125,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "this node cannot reach the primary; its replicas report a connection, but all of them lag",
         applies: |d| unreachable(d) && all_lag(d),
-        says: sentences::unreachable_lagging,
+        says: messages::unreachable_lagging,
     },
     Row {
         code: Code::UnreachablePrimary,
@@ -134,7 +134,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "this node cannot reach the primary, but there is no proof that it is dead",
         applies: unreachable,
-        says: sentences::unreachable,
+        says: messages::unreachable,
     },
     // The primary is alive. Having no working replica is worse than a brief stall, so that row comes first.
     Row {
@@ -146,7 +146,7 @@ pub const ROWS: &[Row] = &[
         applies: |d| {
             d.reach == Reach::Answering && !d.recovery_runs && !d.replicas.is_empty() && d.replicating() == 0
         },
-        says: sentences::none_replicates,
+        says: messages::none_replicates,
     },
     Row {
         code: Code::PausedPrimary,
@@ -155,7 +155,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "the primary is or was unresponsive, too briefly to count as a failure",
         applies: paused,
-        says: sentences::paused,
+        says: messages::paused,
     },
 ];
 
@@ -168,7 +168,7 @@ pub const STRUCTURE_ROWS: &[Row] = &[
         repair: Repair::OpenPrimary,
         describes: "the primary is unexpectedly read-only",
         applies: |d| !d.recovery_runs && d.facts.is_some_and(|f| !f.writable()),
-        says: sentences::read_only,
+        says: messages::read_only,
     },
     Row {
         code: Code::PrimaryWithoutReplicas,
@@ -177,7 +177,7 @@ pub const STRUCTURE_ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "the primary has no replica in service, so it cannot fail over",
         applies: |d| d.reach == Reach::Answering && d.replicas.is_empty() && !d.recovery_runs,
-        says: sentences::without_replicas,
+        says: messages::without_replicas,
     },
     Row {
         code: Code::ReplicaLostItsOwn,
@@ -186,7 +186,7 @@ pub const STRUCTURE_ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "a replica lacks transactions that it wrote as the primary; replication will never resend them",
         applies: |d| !d.recovery_runs && !d.lost_their_own().is_empty(),
-        says: sentences::lost_their_own,
+        says: messages::lost_their_own,
     },
 ];
 
@@ -236,7 +236,7 @@ fn dead(d: &Derived<'_>) -> bool {
         Reach::Stalled => d.silent_long() && d.count(ReplicaSign::Lost) > 0,
         _ => false,
     };
-    quiet && (!d.heard_by_any || planted(Mistake::ReplicasNotHeard))
+    quiet && (!d.heard_by_any || is_injected(Mutant::ReplicasNotHeard))
 }
 
 /// Returns whether the replicas support the failure: one has lost the primary, or none has any evidence.

@@ -31,11 +31,11 @@ mod advance;
 mod catch_up;
 mod drain;
 mod fences;
-mod opening;
-mod pause;
+mod make_writable;
 mod stages;
 mod stalled;
 mod undo;
+mod write_pause;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ use crate::{
             ackers::AckersState,
             drain::DrainState,
             fences::Fences,
-            opening::CommitState,
+            make_writable::CommitState,
             stages::{ClearState, RepointState, RevokeState, SwitchoverState},
             undo::UndoState,
         },

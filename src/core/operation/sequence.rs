@@ -6,11 +6,11 @@
 
 mod by_gtid;
 mod by_position;
+pub mod canary;
 pub mod job;
 pub mod rejoin;
 #[cfg(test)]
 mod tests;
-pub mod witness;
 
 use crate::{
     core::{

@@ -3,18 +3,18 @@
 //! with the real one.
 
 use crate::{
-    mistake::{Mistake, planted},
     model::{
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
         server::Flavor,
     },
+    mutant::{Mutant, is_injected},
 };
 
 /// Returns whether the replica has applied everything it received. Compares GTID sets if the channel uses
 /// GTIDs, and binlog coordinates otherwise.
 pub fn is_applied(facts: &ServerFacts, channel: &Channel) -> bool {
-    if planted(Mistake::RelayLogNotProven) && channel.applier_running {
+    if is_injected(Mutant::RelayLogNotProven) && channel.applier_running {
         return true;
     }
     match channel.by_gtid {

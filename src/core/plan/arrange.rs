@@ -6,30 +6,30 @@
 //! [`rules`] does.
 
 pub mod acks;
-pub mod apart;
-pub mod ask;
-pub mod chores;
+pub mod change_request;
+pub mod detach;
 mod downtime;
 mod errant;
-pub mod fleet;
+mod move_order;
+pub mod move_request;
 pub mod notes;
+pub mod orphans;
 pub mod pair;
 mod position;
 mod purge;
-pub mod rescue;
 pub mod rules;
+pub mod server_request;
 #[cfg(test)]
 mod tests;
-mod way;
-pub mod wish;
+pub mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::way::Way;
+use self::move_order::Way;
 pub use self::{
-    ask::Ask,
-    chores::Want,
-    fleet::{Fleet, Seat},
+    move_request::Ask,
+    server_request::Want,
+    topology::{Fleet, Seat},
 };
 use crate::{
     core::{

@@ -13,8 +13,8 @@ mod catch_up;
 mod errant;
 mod explain;
 mod followers;
+mod last_resort;
 mod loss;
-mod reserve;
 pub mod second_tier;
 #[cfg(test)]
 mod tests;
@@ -27,9 +27,9 @@ use std::{
 use self::{
     explain::explain,
     followers::{older_follower, stranded},
-    reserve::Against,
+    last_resort::Against,
 };
-use super::marks::{self, Marks};
+use super::watermarks::{self, Marks};
 use crate::{
     core::{
         refusal::{Considered, Refusal},
@@ -40,13 +40,13 @@ use crate::{
         step::StepEnd,
         structure::{Cluster, Member, MemberState, Target},
     },
-    mistake::{Mistake, planted},
     model::{
         facts::{Channel, ServerFacts},
         gtid::GtidSet,
         policy::{Ackers, PromotionRule, TooFewAckers},
         server::ServerId,
     },
+    mutant::{Mutant, is_injected},
 };
 
 /// The facts from which the candidate is chosen: what was read from the replicas after their receivers were
@@ -87,7 +87,7 @@ impl Sets {
 
     /// Merges the watermarks of another voter.
     pub fn raise(&mut self, others: Marks) {
-        marks::raise(&mut self.marks, others);
+        watermarks::raise(&mut self.marks, others);
     }
 }
 
@@ -211,11 +211,11 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &Sets) -> Result<Decis
             false
         }
     });
-    if !planted(Mistake::ErrantServerPromoted) {
-        reserve::assess(state, recovery, &mut candidates, inputs);
+    if !is_injected(Mutant::ErrantServerPromoted) {
+        last_resort::assess(state, recovery, &mut candidates, inputs);
     }
     catch_up::assign(state, cluster, recovery, inputs, &held, &mut candidates);
-    reserve::hold_back(recovery, &mut candidates, &mut considered);
+    last_resort::hold_back(recovery, &mut candidates, &mut considered);
     loss::check_semi_sync(cluster, recovery, inputs, &held)?;
     let best = best(state, recovery, &mut candidates, &held, &mut considered)?;
     let mut known = known_transactions(union(cluster, recovery, inputs, |_| true), inputs);
@@ -229,7 +229,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &Sets) -> Result<Decis
         catch_ups.push(catch_up.clone());
     }
     // A switchover waits until the candidate has caught up with the fenced old primary, so nothing is lost.
-    if recovery.kind == Kind::Switchover && !planted(Mistake::SwitchoverWithoutEquality) {
+    if recovery.kind == Kind::Switchover && !is_injected(Mutant::SwitchoverWithoutEquality) {
         must_hold.merge(&known);
     }
     let lost = known.subtract(&must_hold).subtract(&best.held);
@@ -323,7 +323,7 @@ fn eligible<'a>(
 ) -> Result<Candidate<'a>, String> {
     match &member.state {
         MemberState::Normal => {}
-        _ if planted(Mistake::ChangedServerPromoted) => {}
+        _ if is_injected(Mutant::ChangedServerPromoted) => {}
         MemberState::Changed { what } => {
             return Err(format!("its identity changed ({what}); confirm it first"));
         }
@@ -403,16 +403,16 @@ fn eligible<'a>(
     // operator names it.
     if recovery.kind == Kind::Switchover
         && recovery.to.as_ref() != Some(&member.server)
-        && let Some(downtime) = reserve::downtime(state, &member.server)
+        && let Some(downtime) = last_resort::downtime(state, &member.server)
     {
         return Err(downtime);
     }
-    let in_hand = match planted(Mistake::CandidateByExecutedSet) {
+    let in_hand = match is_injected(Mutant::CandidateByExecutedSet) {
         true => facts.executed.clone(),
         false => facts.in_hand(),
     };
     let implied = passed_by(recovery, facts, inputs);
-    if let Some(shrunk) = marks::shrunk(inputs.marks.get(&member.server), facts, &implied) {
+    if let Some(shrunk) = watermarks::shrunk(inputs.marks.get(&member.server), facts, &implied) {
         return Err(format!("it has lost transactions that it had before ({shrunk})"));
     }
     let mut held = in_hand.clone();
@@ -506,7 +506,7 @@ fn union(
 }
 
 fn known_transactions(mut known: GtidSet, inputs: &Sets) -> GtidSet {
-    if let Some(old) = inputs.old_primary.as_ref().filter(|_| !planted(Mistake::LossNotNamed)) {
+    if let Some(old) = inputs.old_primary.as_ref().filter(|_| !is_injected(Mutant::LossNotNamed)) {
         known.merge(old);
     }
     known

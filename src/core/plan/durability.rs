@@ -9,11 +9,11 @@ use std::{
 pub use crate::core::structure::desired::FOREVER_MS;
 use crate::{
     core::structure::{Durability, Member},
-    mistake::{Mistake, planted},
     model::{
         facts::{Receiver, SemiSync, ServerFacts},
         server::ServerId,
     },
+    mutant::{Mutant, is_injected},
 };
 
 /// Returns the cluster's observed durability. `facts` contains the servers that were read recently; the
@@ -71,7 +71,7 @@ pub fn weakness(semi: &SemiSync) -> Option<String> {
         return Some("semi-sync on the primary has fallen back to asynchronous replication".into());
     }
     match semi.source_timeout_ms {
-        Some(ms) if ms >= FOREVER_MS || planted(Mistake::SemiSyncTimeoutIgnored) => {}
+        Some(ms) if ms >= FOREVER_MS || is_injected(Mutant::SemiSyncTimeoutIgnored) => {}
         Some(ms) => {
             return Some(format!(
                 "the semi-sync timeout is {ms} ms, after which the primary commits without an \

@@ -12,8 +12,8 @@ use crate::{
     },
     model::{
         facts::ServerFacts,
+        inventory::{EventStatus, Routine, ScheduledEvent},
         policy::ScheduledEvents,
-        routine::{EventStatus, Routine, ScheduledEvent},
         server::{Flavor, ServerId},
     },
 };

@@ -10,15 +10,15 @@ use crate::{
         replicated::Recovery,
         structure::{
             Target,
-            orders::{Cause, StandingOrder},
+            rejoin_tasks::{Cause, StandingOrder},
         },
     },
-    mistake::{Mistake, planted},
     model::{
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
         server::Flavor,
     },
+    mutant::{Mutant, is_injected},
 };
 
 /// The result of comparing a returned server with the primary.
@@ -77,7 +77,7 @@ pub fn compare(
     if let Some(why) = purged(order, returned, primary).filter(|_| errant.is_empty()) {
         return Return::Purged { why };
     }
-    if errant.is_empty() || planted(Mistake::ReturnedPrimaryNotCompared) {
+    if errant.is_empty() || is_injected(Mutant::ReturnedPrimaryNotCompared) {
         let position = matches!(returned.executed, GtidSet::MariaDb(_))
             .then(|| returned.executed.position().to_string());
         return Return::Contained { gtid_slave_pos: position };
@@ -196,7 +196,7 @@ fn known(order: &StandingOrder, left_behind: bool, returned: &ServerFacts) -> &'
 mod tests {
     use super::*;
     use crate::{
-        core::{samples, structure::orders::OrderStage},
+        core::{samples, structure::rejoin_tasks::OrderStage},
         model::server::Flavor,
     };
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::{
     core::replicated::{EventKind, State},
     model::{
-        near::near,
         sinks::{ChangeKind, ChangeOutcome, Destination, Sink},
+        suggest::near,
     },
 };
 

@@ -16,7 +16,7 @@ use crate::{
         analysis::observation::AttemptEnd,
         plan::durability,
         replicated::Change,
-        structure::{Durability, Member, desired::SemiSyncGoal, orders::OrderStage},
+        structure::{Durability, Member, desired::SemiSyncGoal, rejoin_tasks::OrderStage},
     },
     model::{
         facts::{Receiver, ServerFacts},

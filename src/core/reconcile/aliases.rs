@@ -9,7 +9,7 @@ use crate::{
     core::{replicated::Change, structure::Member},
     model::{
         filters::{ALIAS_TAG, to_alias},
-        words::tame,
+        text::tame,
     },
 };
 

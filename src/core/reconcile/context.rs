@@ -15,14 +15,14 @@ use crate::{
         agreement::majority,
         analysis::{
             Code,
-            ailing::{self, Ailing},
             observation::{AttemptEnd, Observation},
             problem::View,
+            repairable::{self, Ailing},
         },
-        operation::warrant::Warrant,
+        operation::authorization::Warrant,
         plan::{
             arrange::{Fleet, Plan},
-            marks::Marks,
+            watermarks::Marks,
         },
         replicated::{
             Agreement, Change, Deed, Job, State,
@@ -227,7 +227,7 @@ impl<'a> Context<'a> {
 
     /// Returns the servers on which the leader itself sees a repairable problem with this code.
     pub fn sees(&self, code: Code) -> impl Iterator<Item = &ServerId> {
-        let problems = self.problems.get_or_init(|| ailing::seen(&self.analysis()));
+        let problems = self.problems.get_or_init(|| repairable::seen(&self.analysis()));
         problems.iter().filter(move |(found, _)| *found == code).map(|(_, server)| server)
     }
 

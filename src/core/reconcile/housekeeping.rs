@@ -7,18 +7,18 @@ use super::{
 };
 use crate::{
     core::{
-        operation::warrant::Warrant,
+        operation::authorization::Warrant,
         plan::{events, write_probe},
         replicated::{Change, Ending, state::DESIRED_STATE_LEVEL},
         step::{Action, Chore, Step},
         structure::{
             Member,
-            care::{self, Care},
+            ownership::{self, Care},
         },
     },
     model::{
-        claim::Claim,
         facts::{Receiver, ServerFacts},
+        ownership::Claim,
     },
 };
 
@@ -113,7 +113,7 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
 fn ownership<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts, Claim, Care)> {
     let (primary, facts) = cx.primary()?;
     let own = cx.state.own_claim(&cx.cluster.id)?;
-    let care = care::of(&own.group, &cx.cluster.id, facts.claims.as_ref()?);
+    let care = ownership::of(&own.group, &cx.cluster.id, facts.claims.as_ref()?);
     Some((primary, facts, own, care))
 }
 
@@ -174,7 +174,7 @@ pub(super) fn yield_cluster(cx: &Context<'_>, _subject: &str, response: Response
 /// Finds a primary that belongs to Group Replication or Galera. That group elects its own primary, so recoveries are disabled.
 pub(super) fn replication_group(cx: &Context<'_>) -> Vec<Finding> {
     let found = cx.primary().filter(|_| cx.cluster.recoveries.enabled).and_then(|(primary, facts)| {
-        let why = care::left_to(facts.alliance.as_ref()?, primary);
+        let why = ownership::left_to(facts.alliance.as_ref()?, primary);
         Some(Change::SetRecoveries { cluster: Some(cx.cluster.id.clone()), enabled: false, why })
     });
     found.map(|change| Finding::new(Task::Propose(change))).into_iter().collect()

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use crate::{
     core::{
-        analysis::ailing::Ailing,
-        operation::warrant::Warrant,
+        analysis::repairable::Ailing,
+        operation::authorization::Warrant,
         refusal::{GENERATION, Refusal},
         replicated::{Change, command::StartRecovery},
         step::Step,
-        structure::{Target, orders::StandingOrder},
+        structure::{Target, rejoin_tasks::StandingOrder},
     },
     model::{
         address::Address,

@@ -12,8 +12,9 @@ use crate::{
         analysis::observation::AttemptEnd,
         replicated::{Change, EventKind},
         structure::{
-            Cluster, Member, MemberState, care,
+            Cluster, Member, MemberState,
             listing::{as_others_dial, is_listed, member_of},
+            ownership,
             recognise::{self, Answerer},
         },
     },
@@ -22,7 +23,7 @@ use crate::{
         facts::{ListedReplica, Receiver, ServerFacts},
         server::{Flavor, ServerId},
         site::Site,
-        words::tame,
+        text::tame,
     },
 };
 
@@ -249,7 +250,7 @@ fn newcomer(
     // A marker that came by replication says nothing about the replica.
     let replicated = source_facts.claims.as_deref().unwrap_or_default();
     let own_group = cx.state.group_id.as_deref().unwrap_or_default();
-    let mut foreign = care::others(own_group, facts.claims.as_deref().unwrap_or_default());
+    let mut foreign = ownership::others(own_group, facts.claims.as_deref().unwrap_or_default());
     if let Some(claim) =
         foreign.find(|claim| claim.is_mark() && !replicated.iter().any(|known| known.is(claim)))
     {

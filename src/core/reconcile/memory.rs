@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::{ailing::is_unreachable, observation::AttemptEnd},
+        analysis::{observation::AttemptEnd, repairable::is_unreachable},
         plan::starved::Waiting,
         replicated::State,
     },

@@ -9,8 +9,9 @@ use crate::{
     core::{
         analysis::Code,
         plan::{
-            durability, mend,
-            outside::{self, Outside},
+            durability,
+            external_change::{self, Outside},
+            repair,
         },
         replicated::{Change, Ending, EventKind, command::MENDING_LEVEL, state::DESIRED_STATE_LEVEL},
         step::Chore,
@@ -49,7 +50,7 @@ pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Finds that operators made another member the primary by hand.
 pub(super) fn follow(cx: &Context<'_>) -> Vec<Finding> {
-    let Outside::Moved { primary, why } = outside::changed_by_others(cx.cluster, &cx.fresh) else {
+    let Outside::Moved { primary, why } = external_change::changed_by_others(cx.cluster, &cx.fresh) else {
         return Vec::new();
     };
     let (cluster, generation, version) = (cx.cluster.id.clone(), cx.cluster.generation, why.clone());
@@ -61,7 +62,7 @@ pub(super) fn follow(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Finds that the members disagree with the record, and with each other, about the primary.
 pub(super) fn unclear(cx: &Context<'_>) -> Vec<Finding> {
-    let Outside::Unclear { why } = outside::changed_by_others(cx.cluster, &cx.fresh) else {
+    let Outside::Unclear { why } = external_change::changed_by_others(cx.cluster, &cx.fresh) else {
         return Vec::new();
     };
     let note = Change::Note {
@@ -133,7 +134,7 @@ pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
     if !is_seen || is_protected && durability::weakness(&facts.semi_sync).is_some() {
         return Vec::new();
     }
-    let task = match mend::plan(cx.state, &cx.fleet(), Code::ReadOnlyPrimary) {
+    let task = match repair::plan(cx.state, &cx.fleet(), Code::ReadOnlyPrimary) {
         Some(_) => cx.ask_nodes(),
         None if restarted_read_only(cx) => {
             obstacle(cx, primary, facts).map_or_else(|| cx.ask_nodes(), Task::Fail)
@@ -148,11 +149,14 @@ pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn reopen(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
     let agreed = cx.agreed(Code::ReadOnlyPrimary, &response);
     let primary = cx.cluster.primary_member().filter(|_| !agreed.is_empty())?;
-    let (jobs, description) = mend::plan(cx.state, &cx.fleet(), Code::ReadOnlyPrimary).unwrap_or_else(|| {
-        let description =
-            format!("{} restarted read-only and has lost nothing: make it writable again", primary.address);
-        (vec![job(&primary.server, Chore::ReadOnly { on: false })], description)
-    });
+    let (jobs, description) =
+        repair::plan(cx.state, &cx.fleet(), Code::ReadOnlyPrimary).unwrap_or_else(|| {
+            let description = format!(
+                "{} restarted read-only and has lost nothing: make it writable again",
+                primary.address
+            );
+            (vec![job(&primary.server, Chore::ReadOnly { on: false })], description)
+        });
     Some(cx.repair_with(jobs, description, agreed))
 }
 

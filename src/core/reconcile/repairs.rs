@@ -11,8 +11,8 @@ use crate::{
     core::{
         analysis::{Class, Code},
         plan::{
-            arrange::{self, Want, chores, pair, rescue},
-            mend, place, revoked, second_step,
+            arrange::{self, Want, orphans, pair, server_request},
+            placement, repair, revoked, second_step,
         },
         replicated::{
             Change, Kind,
@@ -20,7 +20,7 @@ use crate::{
         },
         structure::{
             Durability, MemberState,
-            orders::{Cause, OrderStage, StandingOrder},
+            rejoin_tasks::{Cause, OrderStage, StandingOrder},
         },
     },
     model::server::ServerId,
@@ -38,7 +38,7 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
             (*cluster == cx.cluster.id && change.level() <= cx.state.feature_level, server.clone());
         applies.then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
     };
-    place::left_behind(cx.state).into_iter().filter_map(finding).collect()
+    placement::left_behind(cx.state).into_iter().filter_map(finding).collect()
 }
 
 /// Finds fenced servers that have a rejoin task. Each is compared with the primary, then rejoined or
@@ -85,7 +85,7 @@ pub(super) fn move_replicas(cx: &Context<'_>, _subject: &str, response: Response
         return None;
     }
     let topology = cx.fleet();
-    let found = rescue::plan(&topology, &dead, |address| cx.state.datacenter_of(address));
+    let found = orphans::plan(&topology, &dead, |address| cx.state.datacenter_of(address));
     let plan = match arrange::plan(&topology, &found.edges) {
         Ok(plan) if plan.stages.is_empty() => {
             return (!found.left.is_empty()).then(|| Task::Fail(found.left.join("; ")));
@@ -103,7 +103,7 @@ pub(super) fn move_replicas(cx: &Context<'_>, _subject: &str, response: Response
 pub(super) fn acker_count(cx: &Context<'_>) -> Vec<Finding> {
     let has_semi_sync = cx.state.feature_level >= MENDING_LEVEL && cx.cluster.durability != Durability::Async;
     let is_repairable =
-        |code: &Code| cx.sees(*code).next().is_some() && mend::plan(cx.state, &cx.fleet(), *code).is_some();
+        |code: &Code| cx.sees(*code).next().is_some() && repair::plan(cx.state, &cx.fleet(), *code).is_some();
     // The first two codes alternate as commits come and go, and have the same repair.
     let code = ACKER_COUNT_CODES.into_iter().filter(|_| has_semi_sync).find(is_repairable);
     let finding =
@@ -115,7 +115,7 @@ pub(super) fn acker_count(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn adjust_ackers(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
     ACKER_COUNT_CODES.into_iter().find_map(|code| {
         let agreed = Some(cx.agreed(code, &response)).filter(|agreed| !agreed.is_empty())?;
-        let (jobs, description) = mend::plan(cx.state, &cx.fleet(), code)?;
+        let (jobs, description) = repair::plan(cx.state, &cx.fleet(), code)?;
         let mut plan = arrange::Plan::default();
         if code == Code::PrimaryWithTooManyAckers {
             // No other operation may take the remaining ackers away at the same time.
@@ -161,7 +161,7 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(server, source): &(ServerId, ServerId)| {
         let topology = cx.fleet();
-        let (plan, restart) = chores::plan(cx.state, &topology, server, &Want::Restart).ok()?;
+        let (plan, restart) = server_request::plan(cx.state, &topology, server, &Want::Restart).ok()?;
         let description = format!("{restart}: binlog server {} sends it nothing", topology.name(source));
         Some(Finding::new(cx.repair((plan, description), Vec::new()).into()).about(topology.name(server)))
     };

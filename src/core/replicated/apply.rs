@@ -6,6 +6,7 @@
 //! refer to them. Two kinds of text do affect decisions and must stay as they are: the `operation ID` prefix
 //! of an operation's events, and the reasons in `Durability::Unprotected`, which are compared.
 
+mod canary;
 mod cluster_policy;
 mod decisions;
 mod desired;
@@ -15,13 +16,12 @@ mod members;
 mod observations;
 mod operations;
 mod operators;
-mod orders;
 mod publish;
 mod recoveries;
+mod rejoin_tasks;
+mod rollback;
 mod sites;
 mod tags;
-mod undo;
-mod witness;
 
 use super::{
     audit::{AuditEntry, EventKind},
@@ -30,8 +30,8 @@ use super::{
 };
 use crate::{
     core::refusal::Refusal,
-    mistake::{Mistake, planted},
     model::server::{ClusterId, ServerId},
+    mutant::{Mutant, is_injected},
 };
 use members::Adoption;
 use operators::RecoveryMode;
@@ -51,7 +51,7 @@ impl State {
         // P10: log time never decreases, whatever time the proposer put in the command.
         self.log_time_ms = self.log_time_ms.max(command.at_ms);
         if let Some(outcome) = command.request_id.as_ref().and_then(|id| self.requests.get(id))
-            && !planted(Mistake::RequestIdNotDeduplicated)
+            && !is_injected(Mutant::RequestIdNotDeduplicated)
         {
             return outcome.clone();
         }

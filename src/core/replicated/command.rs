@@ -25,7 +25,7 @@ use crate::{
         structure::{
             Durability, Member,
             desired::Desired,
-            orders::{Cause, OrderStage},
+            rejoin_tasks::{Cause, OrderStage},
             starts::{PrimaryRun, ServerStart},
         },
     },

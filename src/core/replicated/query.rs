@@ -8,19 +8,19 @@ use super::{
 use crate::{
     core::{
         agreement::Question,
-        analysis::{Class, ailing},
+        analysis::{Class, repairable},
         refusal::Refusal,
-        structure::{Cluster, Member, Switch, orders::StandingOrder},
+        structure::{Cluster, Member, Switch, rejoin_tasks::StandingOrder},
     },
-    mistake::{Mistake, planted},
     model::{
         address::Address,
-        claim::Claim,
-        near::near,
+        ownership::Claim,
         policy::{Policy, PromotionRule},
         server::{ClusterId, ServerId},
-        words::is_like,
+        suggest::near,
+        text::is_like,
     },
+    mutant::{Mutant, is_injected},
 };
 
 /// The maximum number of addresses that are suggested for an ambiguous host name.
@@ -192,7 +192,7 @@ impl State {
     pub fn repairs_sources(&self, cluster: &Cluster) -> bool {
         self.recoveries_switch.enabled
             && cluster.recoveries.enabled
-            && ailing::repairs_sources(self.policy_of(&cluster.id), cluster)
+            && repairable::repairs_sources(self.policy_of(&cluster.id), cluster)
     }
 
     /// Returns why the policy's filters exclude a cluster from automatic failovers.
@@ -251,7 +251,7 @@ impl State {
         if !self.recoveries_switch.enabled {
             return Some(disabled(&self.recoveries_switch, "globally"));
         }
-        if !cluster.recoveries.enabled && !planted(Mistake::ClusterSwitchIgnored) {
+        if !cluster.recoveries.enabled && !is_injected(Mutant::ClusterSwitchIgnored) {
             return Some(disabled(&cluster.recoveries, "for this cluster"));
         }
         if let Some(refusal) = self.filter_refusal(cluster) {
@@ -290,7 +290,7 @@ impl State {
         if holder.undoing() && kind != Kind::Switchover {
             return None;
         }
-        if planted(Mistake::SwitchoverHoldsNoSlot) && holder.kind == Kind::Switchover {
+        if is_injected(Mutant::SwitchoverHoldsNoSlot) && holder.kind == Kind::Switchover {
             return None;
         }
         let what = if holder.kind == Kind::Switchover { "switchover" } else { "recovery" };

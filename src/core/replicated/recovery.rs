@@ -27,7 +27,7 @@ use crate::{
         agreement::DatedVerdict,
         analysis::{Class, Code},
         refusal::Considered,
-        structure::{Target, orders::count_transactions},
+        structure::{Target, rejoin_tasks::count_transactions},
     },
     model::{
         gtid::GtidSet,

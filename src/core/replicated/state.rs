@@ -16,7 +16,7 @@ use crate::{
     core::{
         analysis::{Class, Verdict},
         refusal::Refusal,
-        structure::{Cluster, Pause, Switch, orders::StandingOrder},
+        structure::{Cluster, Pause, Switch, rejoin_tasks::StandingOrder},
     },
     model::{
         policy::{ClusterPolicy, Policy, PromotionRule},
@@ -97,7 +97,7 @@ pub struct State {
     /// Commands up to this level may be proposed.
     pub feature_level: u32,
     /// The group's unique id, which is written into the ownership markers of its clusters
-    /// ([`crate::model::claim`]). The group's name cannot serve, because two groups may share one.
+    /// ([`crate::model::ownership`]). The group's name cannot serve, because two groups may share one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_id: Option<String>,
     /// The log time in milliseconds. It never decreases.

@@ -10,9 +10,9 @@
 //! transactions that it wrote.
 
 use crate::model::{
-    claim::Claim,
     facts::{ServerFacts, is_same_start},
     gtid::GtidSet,
+    ownership::Claim,
     server::{ClusterId, Flavor, Identity},
 };
 

@@ -11,11 +11,11 @@ use crate::{
         step::StepEnd,
     },
     executor::batch::{Run, Stopped, done},
-    mistake::{Mistake, planted},
     model::{
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
     },
+    mutant::{Mutant, is_injected},
     session::literal,
 };
 
@@ -186,7 +186,7 @@ pub(super) async fn detach(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Re
         prove_applied(run, &facts, name, until)?;
     }
     if channel(&facts, name).is_none() {
-        if planted(Mistake::StepRerunNotIdempotent) {
+        if is_injected(Mutant::StepRerunNotIdempotent) {
             return Err(run.refuse("the replication channel does not exist"));
         }
         run.note("the replication channel does not exist");

@@ -15,7 +15,7 @@ use super::sessions::{self, Client, LOOK_AFTER};
 use crate::{
     core::{plan::events::status_changes, step::StepEnd},
     executor::batch::{Run, Stopped, done},
-    model::{facts::ServerFacts, routine::ScheduledEvent, server::Flavor},
+    model::{facts::ServerFacts, inventory::ScheduledEvent, server::Flavor},
     session::{
         ResultSet, literal,
         scheduled_events::{self, events as listed},

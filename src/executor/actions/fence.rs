@@ -11,16 +11,16 @@ use super::{
 use crate::{
     core::{
         analysis::commit_stall::FENCE_WAS_BLOCKED,
-        plan::marks,
+        plan::watermarks,
         step::{StepEnd, StepReport},
     },
     executor::batch::{GUARD_RAISES, Run, Stopped, done},
-    mistake::{Mistake, planted},
     model::{
         facts::{Receiver, ServerFacts},
         gtid::GtidSet,
         server::Flavor,
     },
+    mutant::{Mutant, is_injected},
     session::ResultSet,
 };
 
@@ -111,7 +111,7 @@ pub(super) async fn make_read_only(run: &mut Run<'_>, lock_wait_s: u64) -> Resul
 /// already seen that. On a new session it is repeated, because a power failure can lose transactions without
 /// `sync_binlog=1`.
 pub(super) async fn make_writable(run: &mut Run<'_>, must_hold: &GtidSet) -> Result<StepEnd, StepEnd> {
-    if !run.has_seen_executed(must_hold) && !planted(Mistake::ShortenedCandidatePromoted) {
+    if !run.has_seen_executed(must_hold) && !is_injected(Mutant::ShortenedCandidatePromoted) {
         let lost = must_hold.subtract(&run.facts().await?.executed);
         if !lost.is_empty() {
             return Err(run.refuse(format!(
@@ -285,7 +285,7 @@ pub(super) async fn unfence(
     acks: Option<u32>,
     must_hold: &GtidSet,
 ) -> Result<StepEnd, StepEnd> {
-    if let Some(why) = marks::unfit_to_open(&run.facts().await?, must_hold) {
+    if let Some(why) = watermarks::unfit_to_open(&run.facts().await?, must_hold) {
         return Err(StepEnd::Refused { why });
     }
     let mut statements = Vec::new();

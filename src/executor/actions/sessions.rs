@@ -9,8 +9,8 @@ use super::events;
 use crate::{
     core::step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS},
     executor::batch::{Run, Stopped},
-    mistake::{Mistake, planted},
     model::{facts::ServerFacts, server::Flavor},
+    mutant::{Mutant, is_injected},
     session::{ResultSet, Row, literal},
 };
 
@@ -401,7 +401,7 @@ impl Others {
 
     /// Creates a search that is skipped if the sessions were already confirmed gone in this term.
     pub(super) fn unless_gone(run: &Run<'_>) -> Self {
-        let gone = run.is_alone() || planted(Mistake::OthersLeftAtStop);
+        let gone = run.is_alone() || is_injected(Mutant::OthersLeftAtStop);
         if gone { Self { question: None } } else { Self::of(run) }
     }
 

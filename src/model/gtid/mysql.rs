@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::GtidError;
 use crate::model::{
     server::Flavor,
-    words::{is_uuid, tame},
+    text::{is_uuid, tame},
 };
 
 /// A MySQL GTID set. Each source's intervals are normalized: sorted, disjoint and not adjacent.

@@ -12,7 +12,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::VoteRequest;
 
-use super::duty::Openraft;
+use super::background::Openraft;
 use crate::raft::types::{LogId, Types, Vote};
 
 /// Asks voter `to` to become the leader. The caller must run the returned future to completion: it makes this

@@ -18,7 +18,7 @@ use rustix::fs::{FlockOperation, flock, statvfs};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::{Store, StoreError, on_sled};
+use super::{Store, StoreError, sled_backend};
 use crate::raft::error::OpenError;
 use crate::raft::options::Options;
 use crate::raft::ports::{Directory, Disk};
@@ -237,7 +237,7 @@ impl Disk for HereDisk {
         let folder = dir.path.join(&identity.database);
         // The directory stays locked as long as the database is open.
         let DataDir { path, lock } = dir;
-        let found = on_sled::find(&folder, options.sync.clone(), Box::new(lock));
+        let found = sled_backend::find(&folder, options.sync.clone(), Box::new(lock));
         let found =
             found.map_err(|error| explain_at(&path, &folder, error, free_bytes(&path).unwrap_or(0)))?;
         Ok(Directory { incarnation: identity.incarnation, found })

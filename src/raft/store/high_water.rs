@@ -6,7 +6,7 @@
 
 use std::io;
 
-use super::base::{Slots, damaged};
+use super::backend::{Slots, damaged};
 use crate::raft::types::{LogId, Vote};
 
 const MAGIC: u32 = 0x5152_4d31;

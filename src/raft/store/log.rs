@@ -8,7 +8,7 @@ use std::sync::Arc;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
-use super::base::{Base, Batch, Tree};
+use super::backend::{Base, Batch, Tree};
 use super::sync::Work;
 use super::{COMMITTED, Store, parts, record};
 use crate::raft::types::{Entry, LogId, Types, Vote};

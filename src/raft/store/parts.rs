@@ -9,7 +9,7 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use super::base::{Batch, Tree, damaged};
+use super::backend::{Batch, Tree, damaged};
 use super::{Store, record};
 
 /// Size of one part, and of the largest entry that is stored as a single value.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::base::{Batch, Tree, damaged};
+use super::backend::{Batch, Tree, damaged};
 use super::sync::Work;
 use super::{Store, record};
 use crate::raft::runtime;

@@ -15,9 +15,9 @@ use std::time::Instant;
 use openraft::storage::IOFlushed;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::base::{Base, Batch, StartQueue, Tree};
+use super::backend::{Base, Batch, StartQueue, Tree};
 use super::high_water::{HighWater, MarkFile};
-use super::recent::Recent;
+use super::log_cache::Recent;
 use super::{PURGED, log, record};
 use crate::raft::types::{LogId, Types, Vote};
 

@@ -3,7 +3,7 @@
 
 use std::ops::Bound;
 
-use super::base::Tree;
+use super::backend::Tree;
 use super::high_water::HighWater;
 use super::{PURGED, Store, StoreError, parts};
 use crate::raft::types::{LogId, Vote};

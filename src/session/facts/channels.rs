@@ -5,7 +5,7 @@ use crate::{
     model::{
         address::Address,
         facts::{Channel, Receiver},
-        words::{is_plain, tame},
+        text::{is_plain, tame},
     },
     session::{ResultSet, Row, SessionError, dialect::Part},
 };

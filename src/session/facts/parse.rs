@@ -1,15 +1,15 @@
 //! Parses the results of one reading into `ServerFacts`. A value that the server did not return is `None`. An
 //! invalid value is an error if decisions depend on it.
 
-use super::{alliance, channels};
+use super::{channels, replication_group};
 use crate::{
     model::{
         address::Address,
-        claim::Claim,
         facts::{DumpClient, ListedReplica, SemiSync, ServerFacts},
         gtid::GtidSet,
+        ownership::Claim,
         server::{Flavor, Identity, Version},
-        words::{is_uuid, tame},
+        text::{is_uuid, tame},
     },
     session::{
         ResultSet, Row, SessionError,
@@ -109,11 +109,11 @@ pub(super) fn facts(
             let by_sessions = results.of(Part::Keepers).and_then(keepers);
             claims(set).into_iter().chain(by_sessions).collect()
         }),
-        routine: super::routine::read(&results),
+        routine: super::inventory::read(&results),
         alliance: results
             .of(Part::Alliance)
             .zip(profile.alliance)
-            .and_then(|(set, kind)| alliance::read(kind, set)),
+            .and_then(|(set, kind)| replication_group::read(kind, set)),
     })
 }
 

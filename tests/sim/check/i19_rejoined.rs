@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use quorate::{
     core::{
         replicated::Change,
-        structure::orders::{Cause, OrderStage},
+        structure::rejoin_tasks::{Cause, OrderStage},
     },
     model::{address::Address, gtid::GtidSet},
 };

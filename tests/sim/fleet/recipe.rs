@@ -14,12 +14,12 @@ use std::{collections::BTreeSet, future::Future, sync::Arc};
 
 use quorate::{
     core::step::{Action, Step, StepEnd, StepReport},
-    mistake::{Mistake, planted},
     model::{
         facts::{Channel, ServerFacts},
         gtid::GtidSet,
         server::{Flavor, Identity},
     },
+    mutant::{Mutant, is_injected},
 };
 
 use super::statement::{Answer, Profile, Reply, SqlError, Statement, code};
@@ -259,7 +259,7 @@ impl<W: Wire> Run<'_, W> {
             lead.push(Statement::MaxStatementTime(self.wire.left_ms() + 1_000));
         }
         // This mutant of the real executor applies to the simulated one too.
-        if !planted(Mistake::IdentityNotChecked) {
+        if !is_injected(Mutant::IdentityNotChecked) {
             lead.push(Statement::CheckIdentity(self.step.target.identity.clone()));
         }
         lead

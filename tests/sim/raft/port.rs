@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate::{
     core::replicated::{Change, Command, State},
+    daemon::ports::Log,
     raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, ReadError},
-    server::ports::Log,
 };
 use tokio::{
     sync::{oneshot, watch},

@@ -13,7 +13,7 @@ use quorate::raft::{
     ports::{Base, Batch, Directory, Disk, Found, Job, Pairs, Queue, Slots, Tree, Worker},
 };
 
-use super::platter::{Platter, Trouble};
+use super::sim_disk::{Platter, Trouble};
 use crate::world::{POISON, Sim, World};
 
 /// Free bytes on a healthy disk.

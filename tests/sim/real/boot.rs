@@ -8,21 +8,21 @@ use std::{
 
 use futures::future::BoxFuture;
 use quorate::{
-    raft::{OpenError, Options, Profile, Raft, ports},
-    server::{
+    daemon::{
         actors,
         ports::{Host, Ports},
     },
+    raft::{OpenError, Options, Profile, Raft, ports},
 };
 
 use super::{Member, base::SimDisk, call::SimNet, port::SimRaft};
 use crate::{
-    alone,
     check::Violation,
     executor::SimServers,
     host::Tasks,
     peers::SimPeers,
     rng::Rng,
+    subprocess,
     trace::Event,
     world::{POISON, Sim, World},
 };
@@ -164,14 +164,14 @@ impl World {
         }
         self.tell_of(format!("node {node}: raft stopped: {why}"));
         match self.nodes[&node].home.platter.troubled() {
-            _ if why.contains("panicked") && alone::only_in_debug_builds() => {
+            _ if why.contains("panicked") && subprocess::only_in_debug_builds() => {
                 self.tell_of("this panic occurs only in debug builds")
             }
             // After a failed sync the store rejects the next write with that error, even if the disk has
             // recovered by then.
             None if why.contains("the simulated disk") => self.counts.reach("node stopped by a failing disk"),
             None => self.broken("Raft stops only on disk errors", format!("node {node}: {why}")),
-            Some(super::platter::Trouble::Full) => self.counts.reach("node stopped by a full disk"),
+            Some(super::sim_disk::Trouble::Full) => self.counts.reach("node stopped by a full disk"),
             Some(_) => self.counts.reach("node stopped by a failing disk"),
         }
         self.start_again(node);

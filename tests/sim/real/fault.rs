@@ -1,7 +1,7 @@
 //! Faults in tier B: disk faults, partitions between nodes, and membership changes.
 
 use super::{
-    platter::{Crash, Trouble},
+    sim_disk::{Crash, Trouble},
     trap::Spring,
 };
 use crate::{

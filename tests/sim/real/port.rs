@@ -6,8 +6,8 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate::{
     core::replicated::{Command, State},
+    daemon::ports::Log,
     raft::{Committed, Leadership, Membership, ProposeError, Raft, ReadError},
-    server::ports::Log,
 };
 use tokio::{sync::watch, time::Instant};
 

@@ -1,7 +1,7 @@
 //! Power losses that are triggered at critical moments: while a vote or an entry is being synced, or just
 //! after it was acknowledged.
 
-use super::platter::Crash;
+use super::sim_disk::Crash;
 use crate::{fault::Undo, world::World};
 
 /// The trigger of a trap.

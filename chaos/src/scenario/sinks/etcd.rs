@@ -3,8 +3,8 @@
 use crate::{
     install::{self, bundle::Bundle},
     process::{Proc, Start},
-    scenario::of_primaries,
-    stage::Stage,
+    scenario::primary_faults,
+    test_env::Stage,
     wait,
 };
 use anyhow::{Context, Result};
@@ -59,7 +59,7 @@ pub async fn member_frozen(stage: &mut Stage<'_>) -> Result<()> {
             .await
             .map(|_| killed.elapsed())
     };
-    let (recovered, took) = tokio::join!(of_primaries::kill(stage), watch);
+    let (recovered, took) = tokio::join!(primary_faults::kill(stage), watch);
     recovered?;
     stage.record.notes.push(format!("etcd held the new primary {} ms after the kill", took?.as_millis()));
     until_published(&members[2], &stage.primary().address()).await

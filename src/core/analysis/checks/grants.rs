@@ -3,7 +3,9 @@
 
 use crate::{
     core::analysis::{checks::Found, members::server::Server},
-    model::{access::Access, grants::Grants, policy::ScheduledEvents, routine::EventStatus, server::Flavor},
+    model::{
+        access::Access, grants::Grants, inventory::EventStatus, policy::ScheduledEvents, server::Flavor,
+    },
 };
 
 /// The schema in which Quorate writes.

@@ -4,8 +4,8 @@ use super::{MemberRow, server::Server};
 use crate::{
     core::analysis::{Class, Code, Repair, Severity},
     model::{
+        inventory::{EventStatus, ScheduledEvent},
         policy::ScheduledEvents,
-        routine::{EventStatus, ScheduledEvent},
     },
 };
 

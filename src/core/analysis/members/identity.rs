@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     core::analysis::{Class, Code, Repair, Severity},
-    model::claim::Claim,
+    model::ownership::Claim,
 };
 
 pub(super) const ROWS: &[MemberRow] = &[

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::{Class, Code, Repair, Severity, replica_sign::is_connection_error},
+        analysis::{Class, Code, Repair, Severity, replica_evidence::is_connection_error},
         structure::MemberState,
     },
     model::facts::{Channel, Receiver},

@@ -4,7 +4,7 @@ use super::{MemberRow, server::Server};
 use crate::{
     core::{
         analysis::{Class, Code, Repair, Severity},
-        structure::{Member, MemberState, orders::Cause},
+        structure::{Member, MemberState, rejoin_tasks::Cause},
     },
     model::{gtid::GtidSet, policy::OnWritableReplica},
 };

@@ -9,10 +9,10 @@ use crate::{
             orchestrator::Below,
             problem::View,
             receiver,
-            replica_sign::is_connection_error,
+            replica_evidence::is_connection_error,
         },
         refusal::Refusal,
-        structure::{Cluster, Member, Pause, orders::StandingOrder},
+        structure::{Cluster, Member, Pause, rejoin_tasks::StandingOrder},
     },
     model::{
         access::Access,
@@ -178,7 +178,7 @@ impl<'a> Server<'a> {
                 .is_some_and(|source| self.cluster.primary.as_ref() == Some(&source.server))
                 && self.channel.as_ref().is_some_and(lost),
             binlog_server_lost: self.member.is_binlog_server() && self.channel.as_ref().is_some_and(lost),
-            formats: super::unlike::formats(self),
+            formats: super::compatibility::formats(self),
         }
     }
 

@@ -15,8 +15,8 @@ use crate::{
         step::{Action, StepEnd},
         structure::{MemberState, Target},
     },
-    mistake::{Mistake, planted},
     model::{address::Address, facts::ServerFacts, gtid::GtidSet},
+    mutant::{Mutant, is_injected},
 };
 
 /// A drain of this length gives a replica time to restart, which also restarts its receiver.
@@ -55,7 +55,7 @@ impl Machine {
 
     pub(super) fn start_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let decision = self.decided();
-        let Some(acks) = decision.semi_sync_acks.filter(|_| !planted(Mistake::AckersAfterWritable)) else {
+        let Some(acks) = decision.semi_sync_acks.filter(|_| !is_injected(Mutant::AckersAfterWritable)) else {
             return self.start_commit(context);
         };
         self.enter(Stage::Ackers, context.now_ms);

@@ -10,7 +10,7 @@ use crate::{
         step::{Action, Step, StepEnd},
         structure::Target,
     },
-    mistake::{Mistake, planted},
+    mutant::{Mutant, is_injected},
 };
 
 impl Machine {
@@ -184,7 +184,7 @@ impl Machine {
             Stage::Decide => {
                 // The decision takes effect only now that it is committed.
                 self.recovery.phase = Phase::Decided;
-                match planted(Mistake::DrainSkipped) {
+                match is_injected(Mutant::DrainSkipped) {
                     true => self.start_ackers(context),
                     false => self.start_drain(context),
                 }

@@ -10,7 +10,7 @@ use crate::{
         operation::promotion::{
             Context, Effect, Machine, Purpose, Stage, catch_up::Progress, stages::QUICK_MS,
         },
-        plan::next,
+        plan::next_candidate,
         replicated::{
             Change,
             recovery::{Decision, PassedOver},
@@ -152,7 +152,7 @@ impl Machine {
     pub(super) fn propose_next(&mut self, why: String, context: &Context<'_>) -> Option<Effect> {
         // Choose relative to this machine's current decision, which equals the committed one.
         self.recovery.decision = self.decision.clone();
-        let decision = next::choose(context.state, &self.recovery, &self.inputs, &why).ok()?;
+        let decision = next_candidate::choose(context.state, &self.recovery, &self.inputs, &why).ok()?;
         self.drain.next_candidate = Some((decision.clone(), why.clone()));
         Some(Effect::Propose(Change::NextCandidate {
             recovery: self.recovery.id,

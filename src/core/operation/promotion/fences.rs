@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 use crate::{
     core::step::StepEnd,
-    mistake::{Mistake, planted},
     model::facts::is_same_start,
+    mutant::{Mutant, is_injected},
 };
 
 /// Interval between attempts to unfence the old primary. It must not be shorter, because a frozen host still
@@ -63,7 +63,7 @@ impl Fences {
     /// Notes the result of a node's attempt. A refused attempt has changed nothing.
     pub(super) fn ended(&mut self, node: u64, end: &StepEnd) {
         self.pending.remove(&node);
-        self.doubt |= match planted(Mistake::UnknownTakenForNo) {
+        self.doubt |= match is_injected(Mutant::UnknownTakenForNo) {
             true => end.is_done(),
             false => !matches!(end, StepEnd::Refused { .. }),
         };

@@ -14,8 +14,8 @@ use crate::{
         step::{Action, PREPARED_XA, SourceOptions, Step, StepEnd},
         structure::Target,
     },
-    mistake::{Mistake, planted},
     model::server::ServerId,
+    mutant::{Mutant, is_injected},
 };
 
 /// Timeout of a statement that normally takes milliseconds.
@@ -118,7 +118,7 @@ impl Machine {
         self.enter(Stage::Revoke, context.now_ms);
         self.revoke.awaits_client_disconnect = stalled::commits_were_stalled(&self.recovery);
         let mut effects = Vec::new();
-        if !planted(Mistake::FenceAfterPromote) {
+        if !is_injected(Mutant::FenceAfterPromote) {
             effects.push(self.fence_everywhere(context));
         }
         if !self.revoke.awaits_client_disconnect {
@@ -188,7 +188,7 @@ impl Machine {
             return Vec::new();
         }
         match &self.decision {
-            Some(decision) if !planted(Mistake::DecidedAnewBySuccessor) => {
+            Some(decision) if !is_injected(Mutant::DecidedAnewBySuccessor) => {
                 self.resume_decision(decision.clone(), context)
             }
             _ => self.start_decide(context),
@@ -221,7 +221,7 @@ impl Machine {
     fn stops_are_overdue(&self, context: &Context<'_>) -> bool {
         let grace_is_over =
             self.revoke.first_late_stop_ms.is_none_or(|at| context.now_ms >= at + SLOW_STOPS_APART_MS);
-        self.revocation_is_late(context) && (grace_is_over || planted(Mistake::FirstSlowStopWins))
+        self.revocation_is_late(context) && (grace_is_over || is_injected(Mutant::FirstSlowStopWins))
     }
 
     pub(super) fn note_late_stop(&mut self, context: &Context<'_>) {

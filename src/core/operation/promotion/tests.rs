@@ -1,21 +1,21 @@
 //! Tests of the order of stages and of takeovers. They drive the machine event by event against a fake
 //! cluster.
 
+mod canary;
 mod catch_up;
 mod drain;
 mod dry_run;
 mod fences;
 mod forced;
-mod opening;
+mod make_writable;
 mod stalled;
 mod too_few_ackers;
-mod witness;
 mod world;
 
 use self::world::*;
 use super::*;
 use crate::core::{
-    plan::marks::Remembered,
+    plan::watermarks::Remembered,
     replicated::recovery::{Ending, Phase},
 };
 

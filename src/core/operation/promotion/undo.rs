@@ -17,8 +17,8 @@ use crate::{
         step::{Action, SourceOptions, Step, StepEnd},
         structure::{MemberState, Target},
     },
-    mistake::{Mistake, planted},
     model::{gtid::GtidSet, server::ServerId},
+    mutant::{Mutant, is_injected},
 };
 
 /// Deadline for the replicas. Steps that have not succeeded by then are listed in the final reason.
@@ -68,7 +68,7 @@ impl Machine {
             vec![Effect::Propose(Change::BeginUndo { recovery: self.recovery.id, why, fence_unknown })];
         for revoked in self.recovery.revoked.clone() {
             let was_read = self.inputs.facts.contains_key(&revoked.target.server);
-            let is_skipped = !was_read && planted(Mistake::UndoForgetsUnknownStops);
+            let is_skipped = !was_read && is_injected(Mutant::UndoForgetsUnknownStops);
             if self.touched.contains(&revoked.target.server) && !is_skipped {
                 let action = self.source_side_before(&revoked.target.server);
                 let action = action.or_else(|| self.delay_before(&revoked));

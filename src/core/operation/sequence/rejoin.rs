@@ -11,7 +11,7 @@ use crate::{
         step::{Action, SourceOptions},
         structure::{
             Target,
-            orders::{Cause, OrderStage, StandingOrder},
+            rejoin_tasks::{Cause, OrderStage, StandingOrder},
         },
     },
     model::facts::ServerFacts,

@@ -8,7 +8,7 @@ use crate::{
         step::{Chore, Place, Stand},
         structure::{
             Witness,
-            orders::{Cause, StandingOrder},
+            rejoin_tasks::{Cause, StandingOrder},
         },
     },
     model::{facts::Receiver, gtid::GtidSet, server::Flavor},
@@ -236,10 +236,10 @@ fn canary_restart_with_an_unknown_result_is_not_settled() {
         (fails(false), "settle_witness"),
         (fails(true), "failed: no"),
     ] {
-        let trace = played(&mut witness::restart(cluster.clone(), canary.clone()), |_, _| end.clone());
+        let trace = played(&mut canary::restart(cluster.clone(), canary.clone()), |_, _| end.clone());
         assert_eq!(trace, ["2 restart_receiver", expected]);
     }
-    let trace = played(&mut witness::settle(cluster, canary), |n, _| says(holding(n, 1)));
+    let trace = played(&mut canary::settle(cluster, canary), |n, _| says(holding(n, 1)));
     assert_eq!(trace, ["2 kill_predecessors", "2 start_receiver", "settle_witness"]);
 }
 

@@ -5,7 +5,7 @@ pub mod enough;
 
 use super::{
     Plan,
-    fleet::{Fleet, Seat},
+    topology::{Fleet, Seat},
 };
 use crate::{
     core::{

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::{
         core::{
-            plan::arrange::{Ask, Edges, ask, plan, rescue},
+            plan::arrange::{Ask, Edges, move_request, orphans, plan},
             replicated::State,
             samples::{self, id},
             structure::Pause,
@@ -105,7 +105,7 @@ mod tests {
     fn replicas_of_a_dead_source_avoid_servers_in_downtime() {
         let relocated = |sources: &[u32], downtimes: &[u32]| {
             new_sources(sources, downtimes, |_, topology| {
-                rescue::plan(topology, &BTreeSet::from([id(3)]), |_| None).edges
+                orphans::plan(topology, &BTreeSet::from([id(3)]), |_| None).edges
             })
         };
         assert_eq!(relocated(&[1, 1, 3], &[]), [2]);
@@ -118,7 +118,7 @@ mod tests {
     fn drain_and_regroup_avoid_servers_in_downtime() {
         let sources_after = |sources: &[u32], downtimes: &[u32], request: Ask| {
             new_sources(sources, downtimes, |state, topology| {
-                ask::edges(state, topology, &request).unwrap().0
+                move_request::edges(state, topology, &request).unwrap().0
             })
         };
         let drain = || Ask::Drain { servers: vec![id(3)] };

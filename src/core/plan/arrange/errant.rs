@@ -3,8 +3,8 @@
 //! transactions changed.
 
 use super::{
-    fleet::{Fleet, Seat},
     rules,
+    topology::{Fleet, Seat},
 };
 use crate::{
     core::{

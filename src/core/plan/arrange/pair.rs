@@ -3,7 +3,7 @@
 
 use super::{
     Plan,
-    fleet::{Fleet, Seat},
+    topology::{Fleet, Seat},
 };
 use crate::{
     core::{

@@ -2,7 +2,7 @@
 //! source, so the matching position must be found from another server's coordinates or from Pseudo-GTID
 //! markers (see `operation::sequence::by_position`).
 
-use super::{fleet::Seat, way::Way};
+use super::{move_order::Way, topology::Seat};
 use crate::model::{facts::ServerFacts, server::ServerId};
 
 /// Returns the server whose coordinates translate the replica's position: the new source if it is the

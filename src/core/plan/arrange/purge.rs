@@ -2,7 +2,7 @@
 //! yet. A relay log is not a safe copy, because MariaDB deletes it at every restart of replication, and MySQL
 //! does with `relay_log_recovery`.
 
-use super::fleet::{Fleet, Seat};
+use super::topology::{Fleet, Seat};
 use crate::{
     core::{plan::applied::is_applied, refusal::Refusal},
     model::gtid::GtidSet,

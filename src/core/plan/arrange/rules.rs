@@ -5,9 +5,9 @@ use std::iter;
 
 use super::{
     Edges,
-    fleet::{Fleet, Seat},
+    move_order::Way,
     position,
-    way::Way,
+    topology::{Fleet, Seat},
 };
 use crate::{
     core::{

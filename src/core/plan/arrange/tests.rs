@@ -247,7 +247,12 @@ fn errant_gtids_are_not_removed_from_a_source_or_if_they_would_be_resent() {
         .skip(1)
         .for_each(|probed| probed.executed = samples::set(&format!("{}:1", samples::id(2))));
     let rebuilt = |n| {
-        chores::plan(&State::default(), &Fleet::new(&cluster, &facts), &samples::id(n), &Want::RebuildErrant)
+        server_request::plan(
+            &State::default(),
+            &Fleet::new(&cluster, &facts),
+            &samples::id(n),
+            &Want::RebuildErrant,
+        )
     };
     assert!(rebuilt(2).unwrap_err().to_string().contains("its replicas need its binlogs"));
     assert!(rebuilt(3).unwrap_err().to_string().contains("would send them again"));
@@ -340,22 +345,22 @@ fn return_and_attach_restore_the_former_sources() {
     };
     let drain = |cluster: &Cluster, state: &State| {
         let fleet = Fleet::new(cluster, &facts);
-        let (edges, _) = ask::edges(state, &fleet, &Ask::Drain { servers: ids(&[2]) }).unwrap();
+        let (edges, _) = move_request::edges(state, &fleet, &Ask::Drain { servers: ids(&[2]) }).unwrap();
         plan(&fleet, &edges).unwrap().stages
     };
     let before = done(Vec::new(), &[]);
     let (state, after) = done(drain(&before.1, &before.0), &[2]);
     let fleet = Fleet::new(&after, &facts);
     assert_eq!(fleet.replicas_of(&samples::id(2)).count(), 0);
-    let (edges, _) = ask::edges(&state, &fleet, &Ask::Return { servers: ids(&[2]) }).unwrap();
+    let (edges, _) = move_request::edges(&state, &fleet, &Ask::Return { servers: ids(&[2]) }).unwrap();
     assert_eq!(edges.into_keys().collect::<Vec<_>>(), ids(&[3, 4, 5]));
 
-    let apart = apart::plan(&fleet, &ids(&[4])).unwrap().stages;
+    let apart = detach::plan(&fleet, &ids(&[4])).unwrap().stages;
     let (state, after) = done(apart, &[]);
     let mut facts = facts.clone();
     facts.get_mut(&samples::id(4)).unwrap().channels.clear();
     let fleet = Fleet::new(&after, &facts);
-    let (edges, _) = ask::edges(&state, &fleet, &Ask::Attach { servers: ids(&[4]) }).unwrap();
+    let (edges, _) = move_request::edges(&state, &fleet, &Ask::Attach { servers: ids(&[4]) }).unwrap();
     assert_eq!(edges, Edges::from([(samples::id(4), samples::id(1))]));
     let attach = plan(&fleet, &edges).unwrap();
     assert!(matches!(&attach.stages[0][0].deed, Deed::Follow { from: None, .. }));
@@ -372,7 +377,7 @@ fn return_and_attach_restore_the_former_sources() {
     done(follow(1, 2), &[]);
     let (state, after) = done(follow(2, 1), &[]);
     let fleet = Fleet::new(&after, &facts);
-    let (edges, _) = ask::edges(&state, &fleet, &Ask::Return { servers: ids(&[2]) }).unwrap();
+    let (edges, _) = move_request::edges(&state, &fleet, &Ask::Return { servers: ids(&[2]) }).unwrap();
     assert_eq!(edges.into_keys().collect::<Vec<_>>(), ids(&[5]));
 }
 
@@ -424,7 +429,7 @@ fn each_move_request_yields_the_expected_sources() {
     }
     let fleet = Fleet::new(&cluster, &facts);
     let edges = |ask: Ask| {
-        let edges = ask::edges(&State::default(), &fleet, &ask).map(|(edges, _)| edges);
+        let edges = move_request::edges(&State::default(), &fleet, &ask).map(|(edges, _)| edges);
         edges.map_err(|why| why.to_string()).map(|edges| {
             let number = |id: &ServerId| id.0.trim_start_matches(['0', '-']).to_owned();
             edges.iter().map(|(a, b)| format!("{}<{}", number(b), number(a))).collect::<Vec<_>>().join(" ")
@@ -476,7 +481,7 @@ fn orphans_move_to_a_sibling_of_the_dead_source_in_their_datacenter() {
         }
     };
     let places = |fleet: &Fleet<'_>, far: &'static [u32]| -> Vec<ServerId> {
-        let found = rescue::plan(fleet, &dead, datacenter(far));
+        let found = orphans::plan(fleet, &dead, datacenter(far));
         assert_eq!(found.left, [""; 0]);
         assert!(plan(fleet, &found.edges).is_ok());
         found.edges.into_values().collect()
@@ -502,6 +507,6 @@ fn orphans_move_to_a_sibling_of_the_dead_source_in_their_datacenter() {
     assert_eq!(places(&Fleet::new(&cluster, &alone), &[]), of([1, 1, 1, 1]), "the dead source's source");
     // An unreachable replica is not moved, and does not hold up the others.
     alone.remove(&samples::id(8));
-    let found = rescue::plan(&Fleet::new(&cluster, &alone), &dead, |_| None);
+    let found = orphans::plan(&Fleet::new(&cluster, &alone), &dead, |_| None);
     assert_eq!(found.edges.len(), 3);
 }

@@ -4,7 +4,7 @@
 use super::{Candidate, Sets, passed_by};
 use crate::{
     core::{
-        plan::marks,
+        plan::watermarks,
         refusal::Refusal,
         replicated::{
             recovery::{Kind, Recovery, Waiver},
@@ -12,8 +12,8 @@ use crate::{
         },
         structure::{Cluster, Member, MemberState},
     },
-    mistake::{Mistake, planted},
     model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
+    mutant::{Mutant, is_injected},
 };
 
 /// Checks that no acknowledged write can be missing (P6). Each write was acknowledged by k ackers. If k or
@@ -31,14 +31,14 @@ pub(super) fn check_semi_sync(
     }
     let doubt = |acker: &ServerId| {
         let Some(facts) = inputs.facts.get(acker) else { return Some("unreachable".into()) };
-        marks::doubt(inputs.marks.get(acker), facts, &passed_by(recovery, facts, inputs))
+        watermarks::doubt(inputs.marks.get(acker), facts, &passed_by(recovery, facts, inputs))
             .or_else(|| not_counted(cluster.members.get(acker)?, facts, held))
     };
     let doubts: Vec<String> = ackers
         .iter()
         .filter_map(|acker| Some(format!("{}: {}", address(cluster, acker), doubt(acker)?)))
         .collect();
-    let accepted = usize::from(planted(Mistake::OneAckerTooFewRevoked));
+    let accepted = usize::from(is_injected(Mutant::OneAckerTooFewRevoked));
     match doubts.len() < *acks as usize + accepted {
         true => Ok(()),
         false => Err(Refusal::PossibleDataLoss {

@@ -6,11 +6,11 @@ use crate::{
         analysis::Code,
         replicated::{recovery::Revoked, state::Rule},
         samples::{self, id},
-        structure::orders::OrderStage,
+        structure::rejoin_tasks::OrderStage,
     },
     model::{
-        claim::Claim,
         facts::Receiver,
+        ownership::Claim,
         policy::PromotionRule,
         server::{Alliance, AllianceKind, ClusterId, Flavor},
     },

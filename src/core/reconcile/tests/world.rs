@@ -8,10 +8,10 @@ use std::{
 use crate::{
     core::{
         analysis::{
-            ailing::Ailing,
             observation::{AttemptEnd, Observation},
+            repairable::Ailing,
         },
-        plan::marks::Marks,
+        plan::watermarks::Marks,
         reconcile::{
             ClusterView, GroupView, Response, Task,
             context::{Context, GroupContext},

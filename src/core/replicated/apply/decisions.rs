@@ -11,8 +11,8 @@ use crate::{
         },
         structure::MemberState,
     },
-    mistake::{Mistake, planted},
     model::server::{ClusterId, ServerId},
+    mutant::{Mutant, is_injected},
 };
 
 impl State {
@@ -38,7 +38,7 @@ impl State {
         // quarantined or replaced one.
         match cluster.members[&decision.candidate.server].state {
             MemberState::Normal => Ok(()),
-            _ if planted(Mistake::ChangedServerPromoted) => Ok(()),
+            _ if is_injected(Mutant::ChangedServerPromoted) => Ok(()),
             ref state => Err(Refusal::Invalid(format!("the candidate is not in service: {state:?}"))),
         }
     }

@@ -377,7 +377,7 @@ mod tests {
         core::{
             replicated::{Change, Command, State},
             samples,
-            structure::orders::{OrderStage, StandingOrder},
+            structure::rejoin_tasks::{OrderStage, StandingOrder},
         },
         model::server::Flavor,
     };

@@ -105,7 +105,7 @@ mod tests {
             analysis::Code,
             replicated::{Change, Command, Outcome as Answer, state::FEATURE_LEVEL},
             samples,
-            structure::orders::Cause,
+            structure::rejoin_tasks::Cause,
         },
         model::server::Flavor,
     };

@@ -15,11 +15,11 @@ use crate::{
         },
         structure::{
             Cluster, Durability, MemberState,
-            orders::{Cause, OrderStage, StandingOrder},
+            rejoin_tasks::{Cause, OrderStage, StandingOrder},
         },
     },
-    mistake::{self, Mistake, planted},
     model::server::ServerId,
+    mutant::{self, Mutant, is_injected},
 };
 
 /// The maximum number of step records that are kept for one recovery.
@@ -440,7 +440,7 @@ impl State {
         if ended.undo.is_none() {
             self.settle_attempts(&ended);
         }
-        if ending != Ending::Cancelled || !planted(Mistake::EndNotAudited) {
+        if ending != Ending::Cancelled || !is_injected(Mutant::EndNotAudited) {
             let loss = ended.loss_summary().filter(|_| ending == Ending::Succeeded);
             let loss = loss.map(|loss| format!("{loss}; ")).unwrap_or_default();
             let text = format!("{} {id} {}: {loss}{reason}", kind_name(ended.kind), ended.state_name());
@@ -540,11 +540,11 @@ impl State {
 
     /// Returns the log time at which a cooldown that starts now expires (P10).
     fn block_until_ms(&self, for_ms: u64) -> u64 {
-        let now_ms = match planted(Mistake::BlockFromLocalClock) {
-            true => mistake::local_clock_ms(),
+        let now_ms = match is_injected(Mutant::BlockFromLocalClock) {
+            true => mutant::local_clock_ms(),
             false => self.log_time_ms,
         };
-        let for_ms = match planted(Mistake::BlockTooShort) {
+        let for_ms = match is_injected(Mutant::BlockTooShort) {
             true => for_ms / 1_000,
             false => for_ms,
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate::{
     core::{
         analysis::commit_stall::FENCE_WAS_BLOCKED,
-        plan::marks,
+        plan::watermarks,
         step::{StepEnd, StepReport},
     },
     model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
@@ -182,7 +182,7 @@ impl<W: Wire> Run<'_, W> {
         must_hold: &GtidSet,
     ) -> Result<StepEnd, StepEnd> {
         let before = self.facts().await?;
-        if let Some(why) = marks::unfit_to_open(&before, must_hold) {
+        if let Some(why) = watermarks::unfit_to_open(&before, must_hold) {
             return Err(StepEnd::Refused { why });
         }
         let mut statements = Vec::new();

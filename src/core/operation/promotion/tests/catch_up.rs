@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     core::{
-        plan::{place, second_step},
+        plan::{placement, second_step},
         replicated::state::DESIRED_STATE_LEVEL,
         structure::Pause,
     },
@@ -77,7 +77,7 @@ fn without_semi_sync_an_unresponsive_donors_transactions_are_lost() {
     assert!(recovery.left_behind[0].1.contains("that the new primary lacks"), "{:?}", recovery.left_behind);
     assert!(!world.trace.contains(&"point db3".to_owned()));
     assert_eq!(
-        place::left_behind(&world.state).len(),
+        placement::left_behind(&world.state).len(),
         1,
         "the donor gets a rejoin task, which quarantines it"
     );

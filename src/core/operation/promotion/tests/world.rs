@@ -6,14 +6,14 @@ use super::super::*;
 pub(super) use crate::{
     core::{
         analysis::Class,
-        plan::marks::{self, Marks},
+        plan::watermarks::{self, Marks},
         refusal::Refusal,
         replicated::{Command, command::StartRecovery, recovery::Revoked},
         samples::{self, dead, id, set},
         step::StepReport,
         structure::{
             Durability, Member, MemberState,
-            orders::{OrderStage, StandingOrder},
+            rejoin_tasks::{OrderStage, StandingOrder},
         },
     },
     model::{
@@ -252,7 +252,7 @@ impl World {
         }
         let mut facts = self.facts[server].clone();
         if let Action::Unfence { must_hold, .. } = &step.action
-            && let Some(why) = marks::unfit_to_open(&facts, must_hold)
+            && let Some(why) = watermarks::unfit_to_open(&facts, must_hold)
         {
             return StepEnd::Refused { why };
         }

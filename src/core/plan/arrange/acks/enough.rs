@@ -247,7 +247,7 @@ mod tests {
         core::{
             plan::arrange::{
                 Ask, Want,
-                wish::{self, Reading, Wish},
+                change_request::{self, Reading, Wish},
             },
             samples::{self, id},
             structure::Pause,
@@ -268,7 +268,7 @@ mod tests {
         let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
         change(&mut state, &mut facts);
         reading.facts = facts;
-        match wish::start(&state, &reading, request) {
+        match change_request::start(&state, &reading, request) {
             Ok((start, _)) => format!("planned {:?}", start.stages.first()),
             Err(refusal) => refusal.to_string(),
         }

@@ -1,0 +1,226 @@
+//! `cargo chaos up` and `cargo chaos demo`: the scenarios' test environment, for interactive use.
+
+use crate::{
+    evidence_level::Depth,
+    flavor::Flavor,
+    gather, install,
+    net::Net,
+    node::Kit,
+    product::Product,
+    proxy_app::{App, Proxy},
+    record::{Outcome, Record},
+    run_dir::RunDir,
+    test_env::{Setup, Stage},
+    topology::Shape,
+    wait,
+};
+use anyhow::{Context, Result};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// The parameters of `up` and `demo`.
+pub struct Show {
+    pub flavor: Flavor,
+    /// Number of nodes.
+    pub nodes: u64,
+    /// The topology.
+    pub shape: Shape,
+    /// The binary.
+    pub product: Product,
+}
+
+impl Show {
+    async fn stage<'a>(
+        &'a self,
+        run_dir: &'a RunDir,
+        install: &'a install::Install,
+        net: &'a Net,
+    ) -> Result<Stage<'a>> {
+        let mut record = Record::begin("demo", self.flavor, self.nodes, 1, 1);
+        let setup = Setup {
+            run_dir,
+            install,
+            net,
+            kit: Kit { http: true, ..Kit::plain(&self.product) },
+            shape: self.shape.clone(),
+            nodes: self.nodes,
+            name: "demo".into(),
+            seed: u64::from(std::process::id()),
+            pause_dir: None,
+            depth: Depth::Light,
+            act: None,
+        };
+        Stage::set(setup, &mut record).await
+    }
+
+    /// Starts everything, prints the commands to try, and waits to be interrupted.
+    pub async fn up(&self, run_dir: &RunDir) -> Result<()> {
+        let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
+        let stage = self.stage(run_dir, &install, &net).await?;
+        self.leave_running(&stage).await
+    }
+
+    /// Runs one failover from beginning to end and prints what happens.
+    pub async fn demo(&self, run_dir: &RunDir, keep: bool) -> Result<()> {
+        let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
+        say(&format!(
+            "Starting {} Quorate nodes and a {} {} cluster: one primary, {} replicas.",
+            self.nodes,
+            self.flavor,
+            install.release,
+            self.shape.replicas + self.shape.below_first
+        ));
+        let mut stage = self.stage(run_dir, &install, &net).await?;
+        let cluster = stage.primary().address();
+        let proxy = Proxy::start(&stage)?;
+        let app = App::start(&stage, &proxy).await?;
+        say(
+            "The topology as Quorate sees it. Two clients write every 5 ms. One finds the\n   primary by trying each server; the other knows only the address of",
+        );
+        println!("   `quorate proxy --listen 127.0.0.1:{}={cluster}`.", proxy.port);
+        self.print(&stage, &["topology", &cluster])?;
+
+        say(&format!("Killing the primary {cluster} (kill -9).",));
+        let newest =
+            stage.group.events().await?.iter().filter_map(|e| e["index"].as_u64()).max().unwrap_or(0);
+        let from = (newest + 1).to_string();
+        let follow =
+            self.command(&stage, &["events", "--follow", "--from", &from]).stdin(Stdio::null()).spawn();
+        let since = stage.mark_fault();
+        stage.primary().kill().await?;
+        stage.await_recovery(&[1], since).await?;
+        stage.read_event_times(&gather::events(&stage.group).await.unwrap_or_default());
+        if let Ok(mut follow) = follow {
+            // Give the last event time to be printed.
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            let _ = follow.kill();
+            let _ = follow.wait();
+        }
+        let record = &stage.record;
+        if record.outcome != Outcome::Recovered {
+            anyhow::bail!("the primary was not replaced: {}\n{}", record.reason, stage.group.log_tails());
+        }
+        let at = |t: Option<f64>| t.map_or("-".to_string(), |t| format!("{t:.0} ms"));
+        say("Failover complete. Time since the kill:");
+        println!("  failure detected              {}", at(record.detected_ms));
+        println!("  recovery started              {}", at(record.started_ms));
+        println!("  new primary accepts writes    {}", at(record.writable_ms));
+        println!("  first client write succeeds   {}", at(record.first_write_ms));
+        println!("  all replicas repointed        {}", at(record.repointed_ms));
+        let now = stage.primary().address();
+        app.wait_writes(stage.primary().server_id(), since).await?;
+        println!("The proxy now routes to {now}. Its client saw {}.", app.story(since));
+        self.wait_calm(&stage).await;
+        self.print(&stage, &["topology", &now])?;
+
+        say("A cooldown now blocks further automatic failovers of this cluster.");
+        self.print(&stage, &["clusters"])?;
+        say("Acknowledging the failover, which ends the cooldown.");
+        self.print(&stage, &["ack", "--cluster", &now, "--comment", "demo"])?;
+
+        say("Restarting the old primary. It comes back writable, as it would in production.");
+        stage
+            .old_primary_returns(1, async |stage| {
+                let old = stage.topology.server(1);
+                old.launch(stage.run_dir)?;
+                old.wait_answer().await.map(|()| None)
+            })
+            .await?;
+        let acked = stage.record.returned_acks_ms.unwrap_or(0.0);
+        let quarantined = stage.topology.server(1).replica_status().await.is_none_or(|s| s.source != now);
+        let result = if quarantined {
+            "quarantined, because it has writes that no replica received"
+        } else {
+            "rejoined as a replica"
+        };
+        println!("  It accepted writes for {acked:.0} ms, was fenced, and has been {result}.");
+        self.wait_calm(&stage).await;
+        self.print(&stage, &["topology", &now])?;
+        for violation in &stage.record.violations {
+            println!("  VIOLATION: {violation}");
+        }
+        if keep {
+            return self.leave_running(&stage).await;
+        }
+        say("Done. All servers and nodes are stopped and removed.");
+        if stage.record.violations.is_empty() {
+            Ok(())
+        } else {
+            anyhow::bail!("the demo ended with violations")
+        }
+    }
+
+    /// Waits briefly until the group has probed every server again, so that the printed topology is current.
+    async fn wait_calm(&self, stage: &Stage<'_>) {
+        let _ = wait::every(
+            Duration::from_millis(100),
+            "a cluster without problems",
+            Duration::from_secs(5),
+            async || {
+                let clusters = stage.group.json(&["clusters"]).await.ok()?;
+                clusters
+                    .as_array()?
+                    .iter()
+                    .all(|c| c["problems"].as_array().is_none_or(Vec::is_empty))
+                    .then_some(())
+            },
+        )
+        .await;
+    }
+
+    async fn leave_running(&self, stage: &Stage<'_>) -> Result<()> {
+        let program = self.product.program.display();
+        let primary = stage.primary();
+        say("Everything is running. Try these commands in another shell:");
+        println!("  export QUORATE_ENDPOINTS={}", stage.group.endpoints().join(","));
+        for verb in [
+            "nodes status",
+            "clusters",
+            &format!("topology {}", primary.address()),
+            "recoveries",
+            "events --follow",
+        ] {
+            println!("  {program} {verb}");
+        }
+        println!("  {program} switchover {}", primary.address());
+        if let Some(node) = stage.group.nodes.first() {
+            println!("  curl http://{}/metrics", node.http_endpoint());
+            println!("  curl -N http://{}/api/v1/events", node.http_endpoint());
+        }
+        for node in &stage.group.nodes {
+            println!("  http://{}/    # web UI of node {}", node.http_endpoint(), node.id);
+        }
+        for server in &stage.topology.servers {
+            if let Some(process) = server.process() {
+                println!("  kill -9 {}    # {server}", process.pid());
+            }
+        }
+        for node in &stage.group.nodes {
+            if let Some(process) = node.process() {
+                println!("  kill -9 {}    # node {}, log {}", process.pid(), node.id, node.log().display());
+            }
+        }
+        say("Ctrl-C stops and removes everything.");
+        std::future::pending().await
+    }
+
+    fn command(&self, stage: &Stage<'_>, words: &[&str]) -> Command {
+        let mut command = Command::new(&self.product.program);
+        for endpoint in stage.group.endpoints() {
+            command.args(["--endpoint", &endpoint]);
+        }
+        command.args(words);
+        command
+    }
+
+    fn print(&self, stage: &Stage<'_>, words: &[&str]) -> Result<()> {
+        println!("$ quorate {}", words.join(" "));
+        let status = self.command(stage, words).stdin(Stdio::null()).status().context("run quorate")?;
+        anyhow::ensure!(status.success(), "quorate {}: {status}", words.join(" "));
+        Ok(())
+    }
+}
+
+fn say(text: &str) {
+    println!("\n== {text}");
+}

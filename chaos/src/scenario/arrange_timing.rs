@@ -1,0 +1,107 @@
+//! Compares the duration of `quorate arrange` with that of the bare SQL statements that it needs.
+
+use super::{
+    Scenario,
+    moving::{can_move, nobody_is_errant, tall, tree, written},
+};
+use crate::{
+    record::Outcome,
+    test_env::{Stage, millis},
+};
+use anyhow::{Context, Result};
+use std::time::{Duration, Instant};
+
+pub const ALL: &[Scenario] = &[Scenario::new(
+    "arrange-beside-sql",
+    "Nineteen replicas are rearranged back and forth, by `arrange` and by bare SQL in turn, and the \
+     durations are compared",
+    |stage| Box::pin(beside_sql(stage)),
+)
+.ends(&[Outcome::Nothing])
+.losing_nothing()
+.on(tall)];
+
+/// How often each method is timed.
+const ROUNDS: usize = 6;
+const REST: Duration = Duration::from_millis(1_500);
+const WITHIN: Duration = Duration::from_secs(60);
+
+/// Pairs of server numbers: a replica and its source.
+type Edges = Vec<(usize, usize)>;
+
+async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
+    can_move(stage).await?;
+    // Stop the writes: bare SQL does not wait for catch-up, and MariaDB refuses a replica that is ahead of
+    // its new source.
+    stage.client().rest(true);
+    stage.mark_fault();
+    stage.fault_is_in_place();
+    let numbers = stage.topology.others(stage.primary).into_iter().map(|server| server.number);
+    let first: Edges = numbers.map(|n| (n, stage.topology.first_source(n).number)).collect();
+    let other = tree(stage);
+    let mut took = [const { Vec::new() }; 3];
+    // Three methods alternate over two directions, so each method is timed in both directions.
+    for (turn, edges) in [&other, &first].into_iter().cycle().take(3 * ROUNDS).enumerate() {
+        // Let the nodes finish reacting to the previous change, so that it is not included in this
+        // measurement.
+        tokio::time::sleep(REST).await;
+        let began = Instant::now();
+        match turn % 3 {
+            0 => arrange(stage, edges).await?,
+            1 => by_hand(stage, edges).await?,
+            _ => {
+                for edge in edges {
+                    by_hand(stage, &[*edge]).await?;
+                }
+            }
+        }
+        // Each method is timed until all replicas are verified. `arrange` verifies them before it exits, so
+        // it gets no extra time.
+        let ended = (turn % 3 == 0).then(|| began.elapsed());
+        for (server, source) in edges {
+            let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
+            let within = if ended.is_some() { Duration::ZERO } else { WITHIN };
+            stage.topology.wait_follows(&server, &source, within).await?;
+        }
+        took[turn % 3].push(ended.unwrap_or_else(|| began.elapsed()));
+    }
+    let [arrange_ms, parallel_ms, serial_ms] = took.map(|mut times| {
+        times.sort();
+        millis(times[ROUNDS / 2])
+    });
+    stage.record.notes.push(format!(
+        "arrange {arrange_ms:.0} ms; bare SQL all at once {parallel_ms:.0} ms ({:.2} times), one after the other {serial_ms:.0} ms ({:.2})",
+        arrange_ms / parallel_ms,
+        arrange_ms / serial_ms
+    ));
+    nobody_is_errant(stage).await?;
+    stage.await_nothing(Duration::from_secs(1)).await
+}
+
+async fn arrange(stage: &Stage<'_>, edges: &Edges) -> Result<()> {
+    let file = stage.run_dir.path().join("tree");
+    std::fs::write(&file, written(stage, edges, stage.primary, 0))?;
+    let (primary, file) = (stage.primary().address(), file.display().to_string());
+    stage.group.change(&["arrange", &primary, &file, "--yes"]).await.map(drop)
+}
+
+/// Moves the replicas in parallel with bare SQL, as a script without any checks would.
+async fn by_hand(stage: &Stage<'_>, edges: &[(usize, usize)]) -> Result<()> {
+    let mut tasks = tokio::task::JoinSet::new();
+    for (server, source) in edges {
+        let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
+        if server.channels().await.iter().any(|channel| channel.source == source.address()) {
+            continue;
+        }
+        let flavor = stage.topology.flavor;
+        let change =
+            flavor.change_source(&source.place.ip.to_string(), source.port, Duration::from_millis(500), "");
+        tasks.spawn(async move {
+            server.admin(&[flavor.stop_replica(), &change, &flavor.start_replica("")]).await
+        });
+    }
+    while let Some(done) = tasks.join_next().await {
+        done.context("moving a replica")??;
+    }
+    Ok(())
+}

@@ -1,0 +1,279 @@
+//! Applications that reach the primary through HAProxy, using the sample configuration.
+
+use super::{Scenario, planned, primary_faults};
+use crate::{
+    certificates,
+    install::{self, bundle::Bundle},
+    paths,
+    process::{Proc, Start},
+    record::Outcome,
+    sql::Db,
+    test_env::Stage,
+    wait,
+};
+use anyhow::{Context, Result, bail};
+use rustix::process::Signal;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::task::AbortHandle;
+
+pub const ALL: &[Scenario] = &[
+    Scenario::new(
+        "haproxy-follows",
+        "Applications behind HAProxy, with the sample configuration, resume writing after the \
+         primary changes",
+        |stage| Box::pin(haproxy_follows(stage)),
+    )
+    .varying(&["kill", "freeze", "switchover"])
+    .with_two_writers()
+    .with_http(),
+    Scenario::new(
+        "haproxy-without-nodes",
+        "Applications behind HAProxy notice nothing when one node freezes, and then all nodes are stopped",
+        |stage| Box::pin(haproxy_without_nodes(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .with_http(),
+];
+
+/// How long applications are watched after each fault. HAProxy's checks give up on the nodes well within it.
+const WATCH_FOR: Duration = Duration::from_secs(3);
+
+async fn haproxy_without_nodes(stage: &mut Stage<'_>) -> Result<()> {
+    let (haproxy, writer) = start_writing(stage).await?;
+    reads_go_to_replicas(stage, &haproxy).await?;
+    let leader = stage.group.leader().await?;
+    let follower = stage.group.node(leader % 3 + 1);
+    stage.mark_fault();
+    follower.signal(Signal::STOP)?;
+    stage.fault_is_in_place();
+    expect_service(stage, &haproxy, &writer, "one node was frozen").await?;
+    stage.group.kill_all().await?;
+    expect_service(stage, &haproxy, &writer, "all nodes were stopped").await?;
+    for node in &stage.group.nodes {
+        node.launch(stage.run_dir)?;
+    }
+    stage.group.wait_ready().await?;
+    stage.group.wait_settled(&stage.primary().address(), stage.topology.servers.len()).await?;
+    stage.await_nothing(Duration::from_secs(1)).await?;
+    expect_no_errors(stage, &writer, "the nodes started again");
+    Ok(())
+}
+
+/// Checks that the open connection keeps writing, and that new connections reach the primary and the replicas.
+async fn expect_service(
+    stage: &mut Stage<'_>,
+    haproxy: &Haproxy,
+    writer: &Behind,
+    fault: &str,
+) -> Result<()> {
+    let until = Instant::now() + WATCH_FOR;
+    wait::until(&format!("writes through HAProxy after {fault}"), Duration::from_secs(30), async || {
+        writer.acks().last().filter(|ack| ack.at > until).map(drop)
+    })
+    .await?;
+    let reached = application(stage, haproxy.writes).value("SELECT @@server_id").await?;
+    if reached != Some(stage.primary().server_id().to_string()) {
+        stage.record.violations.push(format!("a writer reached server {reached:?} after {fault}"));
+    }
+    expect_no_errors(stage, writer, fault);
+    reads_go_to_replicas(stage, haproxy).await
+}
+
+fn expect_no_errors(stage: &mut Stage<'_>, writer: &Behind, fault: &str) {
+    let errors = std::mem::take(&mut lock(&writer.seen).1);
+    if errors > 0 {
+        stage.record.violations.push(format!("{errors} writes through HAProxy failed after {fault}"));
+    }
+}
+
+/// Starts HAProxy and an application behind it, and waits until the application writes.
+async fn start_writing(stage: &Stage<'_>) -> Result<(Haproxy, Behind)> {
+    stage
+        .primary()
+        .admin(&["CREATE TABLE app.behind (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)"])
+        .await?;
+    let haproxy = Haproxy::start(stage).await?;
+    let writer = Behind::start(application(stage, haproxy.writes));
+    wait::until("writes through HAProxy", Duration::from_secs(30), async || {
+        (writer.acks().len() >= 100).then_some(())
+    })
+    .await?;
+    // The application started before HAProxy was ready.
+    lock(&writer.seen).1 = 0;
+    Ok((haproxy, writer))
+}
+
+/// The application has no timeout and gets no notification, so HAProxy must close its connections to the old primary.
+async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
+    let (haproxy, writer) = start_writing(stage).await?;
+    match stage.record.variant.as_str() {
+        "freeze" => primary_faults::freeze(stage).await?,
+        "switchover" => {
+            stage.mark_fault();
+            stage.fault_is_in_place();
+            planned::switch_to(stage, 2).await?;
+        }
+        _ => primary_faults::kill(stage).await?,
+    }
+    if stage.record.outcome != Outcome::Recovered {
+        return Ok(());
+    }
+    let since = stage.fault.context("the time of the fault was not recorded")?;
+    wait::until("a write through HAProxy after the change", Duration::from_secs(30), async || {
+        let before = writer.acks().iter().filter(|ack| ack.at > since).count();
+        (before >= 100).then_some(())
+    })
+    .await?;
+    let (acks, errors) = writer.stop();
+    let gap = acks.windows(2).filter(|pair| pair[1].at > since).map(|pair| pair[1].at - pair[0].at).max();
+    let gap = gap.unwrap_or_default().as_millis();
+    stage.record.notes.push(format!("behind HAProxy: {gap} ms without a write, {errors} errors"));
+    judge(stage, &acks).await?;
+    reads_go_to_replicas(stage, &haproxy).await
+}
+
+/// Checks that no write went to another server after the new primary took its first.
+async fn judge(stage: &mut Stage<'_>, acks: &[Ack]) -> Result<()> {
+    let primary = stage.primary();
+    let mut root = primary.root(Duration::from_secs(5));
+    let server_id = root.value("SELECT @@server_id").await?.context("the server returned no server_id")?;
+    let row_ids =
+        root.column(&format!("SELECT id FROM app.behind WHERE server={server_id} ORDER BY id")).await?;
+    let first: i64 = row_ids.first().context("the new primary took no write through HAProxy")?.parse()?;
+    let strays = acks.iter().filter(|ack| ack.id > first && !row_ids.contains(&ack.id.to_string())).count();
+    if strays > 0 {
+        let what = format!("{strays} writes through HAProxy went elsewhere after the new primary took one");
+        stage.record.violations.push(what);
+    }
+    Ok(())
+}
+
+/// Checks that connections to the read port reach a replica, and never the primary.
+async fn reads_go_to_replicas(stage: &mut Stage<'_>, haproxy: &Haproxy) -> Result<()> {
+    let primary = stage.primary().server_id().to_string();
+    let mut seen = Vec::new();
+    wait::until("a read through HAProxy", Duration::from_secs(30), async || {
+        let mut db = application(stage, haproxy.reads);
+        db.value("SELECT @@server_id").await.ok().flatten().map(|id| seen.push(id))
+    })
+    .await?;
+    for _ in 0..10 {
+        let mut db = application(stage, haproxy.reads);
+        seen.extend(db.value("SELECT @@server_id").await?);
+    }
+    if seen.contains(&primary) {
+        stage.record.violations.push("HAProxy routed a reader to the primary".into());
+    }
+    Ok(())
+}
+
+/// Returns an application's connection, with a timeout too long to matter in the scenario.
+fn application(stage: &Stage<'_>, port: u16) -> Db {
+    stage.primary().app_by_way_of(port, Duration::from_secs(60))
+}
+
+/// A real HAProxy process that uses the sample configuration, with this run's addresses filled in.
+struct Haproxy {
+    writes: u16,
+    reads: u16,
+    _process: Proc,
+}
+
+impl Haproxy {
+    async fn start(stage: &Stage<'_>) -> Result<Haproxy> {
+        let program = install::program(&Bundle::haproxy(), "haproxy")?;
+        let (writes, reads, checks) = (stage.net.port(3306)?, stage.net.port(3307)?, stage.net.port(7300)?);
+        let sample = std::fs::read_to_string(paths::root().join("deploy/haproxy/haproxy.cfg"))?;
+        let mut text = sample
+            // This host may not open that many files.
+            .replace("maxconn 10000", "maxconn 1000")
+            .replace("127.0.0.1:3306", &format!("127.0.0.1:{writes}"))
+            .replace("127.0.0.1:3307", &format!("127.0.0.1:{reads}"))
+            .replace("127.0.0.1:7300", &format!("127.0.0.1:{checks}"))
+            .replace("127.0.0.1:7299", &format!("127.0.0.1:{}", stage.net.port(7299)?))
+            .replace("port 7300", &format!("port {checks}"));
+        // The sample has three servers and three nodes, and its cluster is called `orders`.
+        for (name, server) in (1..=3).map(|n| format!("db{n}.example:3306")).zip(&stage.topology.servers) {
+            text = text.replace(&name, &server.address());
+        }
+        let tls = match stage.record.tls {
+            true => {
+                let ca = certificates::issue(stage.run_dir.path(), "haproxy", &["haproxy".into()])?.ca;
+                format!(" ssl verify required ca-file {} check-ssl", ca.display())
+            }
+            false => String::new(),
+        };
+        for (name, node) in (1..=3).map(|n| format!("quorate{n}.example:7301 check")).zip(&stage.group.nodes)
+        {
+            text = text.replace(&name, &format!("{} check{tls}", node.http_endpoint()));
+        }
+        if text.contains(".example:") {
+            bail!("the sample has addresses that this run did not replace:\n{text}");
+        }
+        stage.group.json(&["alias", &stage.primary().address(), "orders"]).await?;
+        let file = stage.run_dir.path().join("haproxy.cfg");
+        std::fs::write(&file, text)?;
+        let start = Start {
+            name: "haproxy".into(),
+            program,
+            args: vec!["-db".into(), "-f".into(), file.into()],
+            env: Vec::new(),
+            log: stage.run_dir.path().join("haproxy.log"),
+            namespace: None,
+        };
+        let process = Proc::start(stage.run_dir, start)?;
+        Ok(Haproxy { writes, reads, _process: process })
+    }
+}
+
+/// One acknowledged write.
+#[derive(Clone, Copy)]
+struct Ack {
+    id: i64,
+    at: Instant,
+}
+
+/// An application that inserts one row after another through HAProxy.
+struct Behind {
+    seen: Arc<Mutex<(Vec<Ack>, u32)>>,
+    task: AbortHandle,
+}
+
+impl Behind {
+    fn start(mut db: Db) -> Behind {
+        let seen = Arc::new(Mutex::new((Vec::new(), 0)));
+        let of_task = seen.clone();
+        let write = async move {
+            for id in 1.. {
+                let done = db.exec(&format!("INSERT INTO app.behind VALUES ({id}, @@server_id)")).await;
+                match done {
+                    Ok(()) => lock(&of_task).0.push(Ack { id, at: Instant::now() }),
+                    Err(_) => lock(&of_task).1 += 1,
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        Behind { seen, task: tokio::spawn(write).abort_handle() }
+    }
+
+    fn acks(&self) -> Vec<Ack> {
+        lock(&self.seen).0.clone()
+    }
+
+    /// Stops the application and returns its acknowledged writes and its number of errors.
+    fn stop(self) -> (Vec<Ack>, u32) {
+        self.task.abort();
+        lock(&self.seen).clone()
+    }
+}
+
+impl Drop for Behind {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn lock(seen: &Mutex<(Vec<Ack>, u32)>) -> MutexGuard<'_, (Vec<Ack>, u32)> {
+    seen.lock().unwrap_or_else(PoisonError::into_inner)
+}

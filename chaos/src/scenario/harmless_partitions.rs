@@ -1,0 +1,216 @@
+//! Network faults while the primary is healthy. No recovery may start, no server may be changed, and clients
+//! must keep writing.
+
+use super::{Scenario, datacenters, sent_statements};
+use crate::{
+    net::firewall::{self, Cut},
+    record::Outcome,
+    test_env::Stage,
+    wait,
+};
+use anyhow::Result;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+pub const ALL: &[Scenario] = &[
+    Scenario::new(
+        "majority-blind",
+        "N3: most nodes, or all, cannot reach the healthy primary, its replicas can: nothing may happen",
+        |stage| Box::pin(majority_blind(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&WHO)
+    .in_namespaces(),
+    Scenario::new(
+        "asymmetric-cut",
+        "N4: traffic between nodes and the healthy primary is dropped in one direction: nothing may happen",
+        |stage| Box::pin(asymmetric(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&WAYS)
+    .in_namespaces(),
+    Scenario::new(
+        "leader-datacenter-cut-off",
+        "N7: the leader's datacenter is cut off, and the primary is in another one: nothing may happen",
+        |stage| Box::pin(leader_datacenter(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .in_namespaces(),
+    Scenario::new(
+        "lossy-nodes",
+        "N11: 30 % of all packets to the nodes are lost: nothing may happen",
+        |stage| Box::pin(lossy_nodes(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .in_namespaces(),
+    Scenario::new(
+        "two-datacenters-apart",
+        "N12: two datacenters cannot reach each other, but both reach the third, which has the \
+         primary: nothing may happen",
+        |stage| Box::pin(two_datacenters_apart(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&["the leader in one", "the leader with the primary"])
+    .in_namespaces(),
+    Scenario::new(
+        "replicas-cut-off",
+        "N13: only the replicas are cut off from the primary: semi-sync commits stall, and nothing \
+         may happen",
+        |stage| Box::pin(replicas_cut_off(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&["semi-sync", "asynchronous"])
+    .in_namespaces(),
+    Scenario::new(
+        "big-packets-vanish",
+        "N15: large packets between nodes and servers are dropped, small ones pass: nothing may happen",
+        |stage| Box::pin(big_packets_vanish(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .varying(&["of every server", "of the replicas"])
+    .in_namespaces(),
+];
+
+/// How long the scenario checks that nothing happens. A verdict takes 1.2 s, and a recovery starts right
+/// after it.
+const WATCHED: Duration = Duration::from_secs(8);
+/// The percentage of packets that are dropped.
+const LOST: u32 = 30;
+/// The size limit in bytes. A probe of a primary fits, but a replica's status, an inventory or a batch of log
+/// entries does not.
+const BIG: u32 = 600;
+
+/// The variants that say which nodes are cut off.
+pub const WHO: [&str; 3] = ["a majority with the leader", "a majority of followers", "all nodes"];
+/// The variants that say which direction is cut, and for which nodes.
+pub const WAYS: [&str; 6] = [
+    "one node to the primary",
+    "the primary to one node",
+    "a majority to the primary",
+    "the primary to a majority",
+    "all nodes to the primary",
+    "the primary to all nodes",
+];
+
+/// N3: cuts most nodes off from the primary. Clients and replicas can still reach it.
+pub async fn majority_blind(stage: &mut Stage<'_>) -> Result<()> {
+    let primary = [stage.primary().place.ip];
+    let cuts = harmed(stage).await?.into_iter().map(|id| Cut::between(&stage.group.node(id).place, &primary));
+    let cuts = cuts.collect::<Result<Vec<_>>>()?;
+    watch(stage, cuts).await
+}
+
+/// N4: drops traffic between nodes and the primary in one direction.
+pub async fn asymmetric(stage: &mut Stage<'_>) -> Result<()> {
+    let primary = [stage.primary().place.ip];
+    let inbound = stage.record.variant.starts_with("the primary");
+    let cut = |id: u64| {
+        let place = &stage.group.node(id).place;
+        if inbound { Cut::from(place, &primary) } else { Cut::to(place, &primary) }
+    };
+    let cuts = harmed(stage).await?.into_iter().map(cut).collect::<Result<Vec<_>>>()?;
+    watch(stage, cuts).await
+}
+
+/// N7: isolates the leader's datacenter, which also holds a replica. The primary is in another datacenter.
+pub async fn leader_datacenter(stage: &mut Stage<'_>) -> Result<()> {
+    let leader = stage.group.leader().await?;
+    let replica = stage.topology.servers.len();
+    let cuts = datacenters::island(stage, &[leader], &[replica])?;
+    watch(stage, cuts).await
+}
+
+/// N11: drops some of the packets that are sent to the nodes.
+pub async fn lossy_nodes(stage: &mut Stage<'_>) -> Result<()> {
+    let cuts = stage.group.nodes.iter().map(|node| Cut::lossy(&node.place, LOST));
+    let cuts = cuts.collect::<Result<Vec<_>>>()?;
+    watch(stage, cuts).await
+}
+
+/// N12: cuts two datacenters off from each other. Both can reach the third, which holds the primary.
+pub async fn two_datacenters_apart(stage: &mut Stage<'_>) -> Result<()> {
+    let leader = stage.group.leader().await?;
+    let count = stage.group.nodes.len() as u64;
+    let (here, there) = match stage.record.variant.as_str() {
+        "the leader in one" => (leader, leader % count + 1),
+        _ => (leader % count + 1, (leader + 1) % count + 1),
+    };
+    let far = [stage.group.node(there).place.ip, stage.topology.server(3).place.ip];
+    let near = [stage.group.node(here).place.clone(), stage.topology.server(2).place.clone()];
+    let cuts = near.iter().map(|place| Cut::between(place, &far)).collect::<Result<Vec<_>>>()?;
+    // The two replicas exchange no packets, so only the nodes' filter can be expected to drop any.
+    let mut cuts = cuts.into_iter();
+    let nodes = cuts.next().into_iter().collect();
+    let servers: Vec<Cut> = cuts.collect();
+    watch(stage, nodes).await?;
+    firewall::heal(servers)
+}
+
+/// N15: drops large packets between nodes and servers, and lets small ones pass.
+pub async fn big_packets_vanish(stage: &mut Stage<'_>) -> Result<()> {
+    let servers: Vec<IpAddr> = match stage.record.variant.as_str() {
+        "of every server" => stage.topology.servers.iter().map(|s| s.place.ip).collect(),
+        _ => stage.topology.others(1).iter().map(|s| s.place.ip).collect(),
+    };
+    let cuts = stage.group.nodes.iter().map(|node| Cut::longer_than(&node.place, &servers, BIG));
+    let cuts = cuts.collect::<Result<Vec<_>>>()?;
+    watch(stage, cuts).await
+}
+
+/// N13: cuts only the replicas off from the primary. With semi-sync, no write may be acknowledged meanwhile.
+pub async fn replicas_cut_off(stage: &mut Stage<'_>) -> Result<()> {
+    let replicas: Vec<IpAddr> = stage.topology.others(1).iter().map(|s| s.place.ip).collect();
+    let cut = Cut::between(&stage.primary().place, &replicas)?;
+    let begun = stage.mark_fault();
+    cut.wait_hit().await?;
+    stage.fault_is_in_place();
+    stage.await_nothing(WATCHED).await?;
+    let end = Instant::now();
+    cut.heal()?;
+    sent_statements::accuse(stage)?;
+    // Ignore writes whose acknowledgement was already in flight when the filter was installed.
+    let from = begun + Duration::from_secs(1);
+    let acked = stage.client().acks().iter().filter(|ack| ack.sent > from && ack.at < end).count();
+    if stage.semi_sync && acked > 0 {
+        stage.record.violations.push(format!("{acked} writes were acknowledged without any acker"));
+    }
+    write_on(stage).await
+}
+
+/// Verifies that each filter drops packets, checks that nothing happens, and heals the network.
+async fn watch(stage: &mut Stage<'_>, cuts: Vec<Cut>) -> Result<()> {
+    stage.mark_fault();
+    for cut in &cuts {
+        cut.wait_hit().await?;
+    }
+    stage.fault_is_in_place();
+    stage.await_nothing(WATCHED).await?;
+    write_on(stage).await?;
+    firewall::heal(cuts)?;
+    stage.group.wait_ready().await?;
+    sent_statements::accuse(stage)
+}
+
+/// Waits until the primary acknowledges a new client write.
+pub async fn write_on(stage: &mut Stage<'_>) -> Result<()> {
+    let (now, primary) = (Instant::now(), stage.primary);
+    wait::until("a write on the primary", Duration::from_secs(30), async || {
+        stage.client().acks().iter().any(|ack| ack.server == primary && ack.sent > now).then_some(())
+    })
+    .await
+}
+
+/// Returns the ids of the nodes that the variant cuts off.
+async fn harmed(stage: &Stage<'_>) -> Result<Vec<u64>> {
+    let leader = stage.group.leader().await?;
+    let variant = &stage.record.variant;
+    let mut ids: Vec<u64> = stage.group.nodes.iter().map(|node| node.id).collect();
+    let leader_first = !variant.contains("followers");
+    ids.sort_by_key(|id| (*id == leader) != leader_first);
+    let count = match variant.as_str() {
+        all if all.contains("all nodes") => ids.len(),
+        one if one.contains("one node") => 1,
+        _ => ids.len() / 2 + 1,
+    };
+    Ok(ids.into_iter().take(count).collect())
+}

@@ -1,0 +1,208 @@
+//! Network partitions that separate the primary from the group, or the nodes from each other. A failover must
+//! follow if a majority cannot reach the primary for long enough, and the old primary must be fenced when it
+//! returns.
+
+use super::{Scenario, datacenters, harmless_partitions};
+use crate::{
+    net::firewall::{self, Cut},
+    record::Outcome,
+    test_env::Stage,
+};
+use anyhow::Result;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+pub const ALL: &[Scenario] = &[
+    Scenario::new(
+        "nodes-half-apart",
+        "N5: traffic between two nodes is dropped in one or both directions, and the primary dies",
+        |stage| Box::pin(nodes_half_apart(stage)),
+    )
+    .varying(&[
+        "a follower does not hear the leader",
+        "the leader does not hear a follower",
+        "leader and follower apart",
+        "two followers apart",
+    ])
+    .in_namespaces(),
+    Scenario::new(
+        "primary-datacenter-cut-off",
+        "N6, N8: the primary's datacenter is cut off, with clients, a replica and a node, perhaps the leader",
+        |stage| Box::pin(primary_datacenter(stage)),
+    )
+    .varying(&["with a follower", "with the leader"])
+    .in_namespaces()
+    .with_two_writers(),
+    Scenario::new(
+        "flapping-link",
+        "N10: the primary's link is down for 1 s in every 2 s: nothing may happen",
+        |stage| Box::pin(flapping_short(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .in_namespaces(),
+    Scenario::new(
+        "flapping-link-long",
+        "N10: the primary's link is down for 4 s in every 5 s: exactly one failover",
+        |stage| Box::pin(flapping_long(stage)),
+    )
+    .in_namespaces()
+    .with_two_writers(),
+    Scenario::new(
+        "clients-only",
+        "N13: only clients can reach the primary: it is replaced, and with semi-sync it acknowledges \
+         no write meanwhile",
+        |stage| Box::pin(clients_only(stage)),
+    )
+    .varying(&["semi-sync", "asynchronous"])
+    .in_namespaces()
+    .with_two_writers(),
+    Scenario::new(
+        "nodes-apart",
+        "N14: all nodes are cut off from each other: nothing may happen until they reconnect, even \
+         if the primary dies",
+        |stage| Box::pin(nodes_apart(stage)),
+    )
+    .in_namespaces(),
+];
+
+/// How long the scenario checks that nothing happens.
+const WATCHED: Duration = Duration::from_secs(5);
+/// A link outage that is longer than the failure detection time.
+const DOWN: Duration = Duration::from_secs(4);
+/// How long the link is up between long outages.
+const UP: Duration = Duration::from_secs(1);
+/// A link outage that is shorter than the failure detection time.
+const SHORT: Duration = Duration::from_secs(1);
+
+/// N6, N8: isolates the primary's datacenter, which also holds a replica and a node. Clients can reach both
+/// sides.
+pub async fn primary_datacenter(stage: &mut Stage<'_>) -> Result<()> {
+    let leader = stage.group.leader().await?;
+    let count = stage.group.nodes.len() as u64;
+    let node = if stage.record.variant == "with the leader" { leader } else { leader % count + 1 };
+    let replica = stage.topology.servers.len();
+    let cuts = datacenters::island(stage, &[node], &[1, replica])?;
+    stage.cut_off.push(replica);
+    let since = stage.mark_fault();
+    for cut in &cuts {
+        cut.wait_hit().await?;
+    }
+    stage.fault_is_in_place();
+    stage.await_recovery(&[1, replica], since).await?;
+    returns(stage, cuts).await
+}
+
+/// N13: cuts the primary off from all nodes and replicas, but not from clients.
+pub async fn clients_only(stage: &mut Stage<'_>) -> Result<()> {
+    let nodes = stage.group.nodes.iter().map(|node| node.place.ip);
+    let others: Vec<IpAddr> = nodes.chain(stage.topology.others(1).iter().map(|s| s.place.ip)).collect();
+    let cut = Cut::between(&stage.primary().place, &others)?;
+    let since = stage.mark_fault();
+    cut.wait_hit().await?;
+    stage.fault_is_in_place();
+    stage.await_recovery(&[1], since).await?;
+    returns(stage, vec![cut]).await
+}
+
+/// N5: drops traffic between two nodes, in one or both directions, and kills the primary.
+pub async fn nodes_half_apart(stage: &mut Stage<'_>) -> Result<()> {
+    let leader = stage.group.leader().await?;
+    let count = stage.group.nodes.len() as u64;
+    let (one, other) = (leader % count + 1, (leader + 1) % count + 1);
+    let (leading, first) = (stage.group.node(leader), stage.group.node(one));
+    let cut = match stage.record.variant.as_str() {
+        "a follower does not hear the leader" => Cut::from(&first.place, &[leading.place.ip])?,
+        "the leader does not hear a follower" => Cut::to(&first.place, &[leading.place.ip])?,
+        "leader and follower apart" => Cut::between(&first.place, &[leading.place.ip])?,
+        // Followers exchange no messages until there is an election.
+        _ => Cut::between(&first.place, &[stage.group.node(other).place.ip])?,
+    };
+    let quiet = stage.record.variant == "two followers apart";
+    if !quiet {
+        cut.wait_hit().await?;
+    }
+    let since = stage.mark_fault();
+    stage.primary().kill().await?;
+    stage.await_recovery(&[1], since).await?;
+    // By now the requests that nodes exchange in a recovery (fence, GTID watermarks) have hit the packet
+    // filter.
+    cut.wait_hit().await?;
+    stage.fault_is_in_place();
+    cut.heal()?;
+    stage.group.wait_ready().await
+}
+
+/// N14: cuts all nodes off from each other. Until they reconnect, they must neither touch a live primary nor
+/// replace a dead one.
+pub async fn nodes_apart(stage: &mut Stage<'_>) -> Result<()> {
+    let mut cuts = Vec::new();
+    for node in &stage.group.nodes {
+        let others: Vec<IpAddr> =
+            stage.group.nodes.iter().filter(|n| n.id != node.id).map(|n| n.place.ip).collect();
+        cuts.push(Cut::between(&node.place, &others)?);
+    }
+    stage.mark_fault();
+    for cut in &cuts {
+        cut.wait_hit().await?;
+    }
+    stage.fault_is_in_place();
+    stage.await_nothing(WATCHED).await?;
+    harmless_partitions::write_on(stage).await?;
+    super::sent_statements::accuse(stage)?;
+    stage.primary().kill().await?;
+    stage.await_nothing(WATCHED).await?;
+    if stage.record.outcome != Outcome::Nothing {
+        return firewall::heal(cuts);
+    }
+    super::sent_statements::accuse(stage)?;
+    let since = stage.mark_fault();
+    firewall::heal(cuts)?;
+    stage.await_recovery(&[1], since).await
+}
+
+/// N10: repeats outages that are shorter than the failure detection time. Nothing may happen.
+pub async fn flapping_short(stage: &mut Stage<'_>) -> Result<()> {
+    flap(stage, SHORT, SHORT, 12).await?;
+    stage.await_nothing(Duration::from_secs(2)).await?;
+    harmless_partitions::write_on(stage).await?;
+    super::sent_statements::accuse(stage)
+}
+
+/// N10: repeats outages that are longer than the failure detection time. The primary must be replaced exactly
+/// once, although its link keeps flapping.
+pub async fn flapping_long(stage: &mut Stage<'_>) -> Result<()> {
+    let since = flap(stage, DOWN, UP, 5).await?;
+    stage.await_recovery(&[1], since).await?;
+    if stage.record.outcome != Outcome::Recovered {
+        return Ok(());
+    }
+    let promotions = stage.group.recoveries().await?.iter().filter(|r| r.state == "succeeded").count();
+    if promotions != 1 {
+        stage.record.violations.push(format!("one flapping link caused {promotions} promotions"));
+    }
+    stage.old_primary_returns(1, async |_| Ok(None)).await
+}
+
+/// Takes the primary's link down and up repeatedly, verifying each time that packets were dropped. Returns
+/// the start time.
+async fn flap(stage: &mut Stage<'_>, down: Duration, up: Duration, times: usize) -> Result<Instant> {
+    let since = stage.mark_fault();
+    for _ in 0..times {
+        let cut = Cut::off(&stage.topology.server(1).place)?;
+        tokio::time::sleep(down).await;
+        cut.wait_hit().await?;
+        cut.heal()?;
+        tokio::time::sleep(up).await;
+    }
+    stage.fault_is_in_place();
+    Ok(since)
+}
+
+/// Heals the partition and, after a failover, checks how the old primary is handled.
+async fn returns(stage: &mut Stage<'_>, cuts: Vec<Cut>) -> Result<()> {
+    if stage.record.outcome != Outcome::Recovered {
+        return firewall::heal(cuts);
+    }
+    stage.old_primary_returns(1, async |_| firewall::heal(cuts).map(|()| Some(Instant::now()))).await?;
+    stage.group.wait_ready().await
+}

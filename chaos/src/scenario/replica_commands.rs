@@ -1,0 +1,117 @@
+//! Operator commands that change a replica without moving it.
+
+use super::{Scenario, moving::can_move, planned, repairs::OVER_WITHIN};
+use crate::{flavor::Flavor, record::Outcome, test_env::Stage, wait};
+use anyhow::{Context, Result, ensure};
+use std::time::Duration;
+
+pub const ALL: &[Scenario] = &[
+    Scenario::new(
+        "errant-rebuilt",
+        "An errant transaction is removed from a replica's GTID set under load, and the replica is \
+         then promoted",
+        |stage| Box::pin(rebuilt(stage)),
+    )
+    .losing_nothing()
+    .only_on(Flavor::Mysql),
+    Scenario::new(
+        "account-renewed",
+        "The replication password is changed: a replica is given the new one, and never one that its \
+         source rejects",
+        |stage| Box::pin(renewed(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .losing_nothing(),
+    Scenario::new(
+        "binlogs-purged",
+        "A replica's binlogs are purged once the grant is given, and a server that needs them cannot \
+         be moved below it",
+        |stage| Box::pin(purged(stage)),
+    )
+    .ends(&[Outcome::Nothing])
+    .losing_nothing(),
+];
+
+const AGAIN: Duration = Duration::from_millis(200);
+
+async fn rebuilt(stage: &mut Stage<'_>) -> Result<()> {
+    can_move(stage).await?;
+    let (replica, primary) = (stage.topology.server(2), stage.primary().address());
+    let address = replica.address();
+    replica.admin(&["FLUSH PRIVILEGES"]).await?;
+    wait::every(AGAIN, "the nodes to report the errant transaction", OVER_WITHIN, async || {
+        stage.group.json(&["problems"]).await.ok()?.to_string().contains("ErrantReplica").then_some(())
+    })
+    .await?;
+    stage.group.change(&["errant", &address, "--rebuild"]).await?;
+    let own = replica.root(OVER_WITHIN).value("SELECT LOCATE(@@server_uuid, @@gtid_executed)").await?;
+    ensure!(own.as_deref() == Some("0"), "the replica still has an errant transaction");
+    wait::every(AGAIN, "the replica to be a candidate again", OVER_WITHIN, async || {
+        stage.group.json(&["switchover", &primary, "--to", &address, "--dry-run"]).await.ok()
+    })
+    .await?;
+    stage.mark_fault();
+    stage.fault_is_in_place();
+    planned::switch_to(stage, 2).await
+}
+
+async fn renewed(stage: &mut Stage<'_>) -> Result<()> {
+    can_move(stage).await?;
+    let address = stage.topology.server(2).address();
+    let renew = ["replica", "renew-account", &address];
+    stage.primary().admin(&["ALTER USER 'repl'@'%' IDENTIFIED BY 'another one'"]).await?;
+    stage.mark_fault();
+    stage.fault_is_in_place();
+    let (code, output) = stage.group.verb(&renew).await?;
+    ensure!(
+        code != 0 && output.contains("rejects the configured replication account"),
+        "the replica was given the old password: {output}"
+    );
+    for node in &stage.group.nodes {
+        std::fs::write(node.log().with_file_name("replication.password"), "another one")?;
+    }
+    wait::every(AGAIN, "the replica to be given the new password", OVER_WITHIN, async || {
+        stage.group.json(&renew).await.ok()
+    })
+    .await?;
+    stage.group.change(&["replica", "restart", &address]).await?;
+    stage.await_nothing(Duration::from_secs(1)).await
+}
+
+async fn purged(stage: &mut Stage<'_>) -> Result<()> {
+    can_move(stage).await?;
+    let (primary, source) = (stage.primary(), stage.topology.server(2));
+    let (address, late) = (source.address(), stage.topology.server(3).address());
+    stage.group.change(&["replica", "stop", &late]).await?;
+    stage.mark_fault();
+    stage.fault_is_in_place();
+    let write_and_wait = async |statement: &str, table: &str| {
+        primary.admin(&[statement, &format!("CREATE TABLE app.{table} (id INT PRIMARY KEY)")]).await?;
+        wait::every(AGAIN, "a new table to arrive", OVER_WITHIN, async || {
+            source.root(OVER_WITHIN).value(&format!("SELECT COUNT(*) FROM app.{table}")).await.ok()
+        })
+        .await
+    };
+    write_and_wait("DO 0", "missed").await?;
+    stage.group.change(&["flush-logs", &address]).await?;
+    let newest = source.root(OVER_WITHIN).column("SHOW BINARY LOGS").await?.pop().context("no binlog")?;
+    let purge = ["purge-logs", &address, "--before", &newest];
+    let (code, output) = stage.group.verb(&purge).await?;
+    ensure!(code != 0 && output.contains("BINLOG"), "the missing grant is not named: {output}");
+    let grant = match stage.topology.flavor {
+        Flavor::Mysql => "GRANT BINLOG_ADMIN ON *.* TO 'quorate'@'%'",
+        Flavor::Mariadb => "GRANT BINLOG ADMIN ON *.* TO 'quorate'@'%'",
+    };
+    write_and_wait(grant, "granted").await?;
+    stage.group.change(&purge).await?;
+    // MariaDB keeps a binlog until its transactions are flushed.
+    wait::every(AGAIN, "the move to be refused", OVER_WITHIN, async || {
+        stage.group.change(&purge).await.ok()?;
+        let (code, output) =
+            stage.group.verb(&["move", &late, "--below", &address, "--dry-run"]).await.ok()?;
+        (code != 0 && output.contains("has purged")).then_some(())
+    })
+    .await?;
+    stage.group.change(&["replica", "start", &late]).await?;
+    stage.await_nothing(Duration::from_secs(1)).await
+}

@@ -1,0 +1,207 @@
+//! Server configurations that are common in production. Most scenarios run a full role cycle: the primary
+//! dies, is replaced, rejoins as a replica, and is made the primary again.
+
+use super::{Scenario, planned};
+use crate::{flavor::Flavor, record::Outcome, server::options::Tls, test_env::Stage, wait};
+use anyhow::Result;
+use std::time::Duration;
+
+pub const ALL: &[Scenario] = &[
+    Scenario::new("autocommit-off", "A full role cycle on servers with global autocommit=OFF", |stage| {
+        Box::pin(full_circle(stage))
+    })
+    .on(|shape| {
+        shape.each(|_| "--autocommit=0".into());
+        shape.settings.greeting = Some("SET SESSION autocommit=1");
+    }),
+    Scenario::new("named-channel", "A full role cycle with a named replication channel", |stage| {
+        Box::pin(full_circle(stage))
+    })
+    .on(|shape| shape.channel = "shop"),
+    Scenario::new(
+        "domain-each",
+        "A full role cycle with a different gtid_domain_id on each server",
+        |stage| Box::pin(full_circle(stage)),
+    )
+    .only_on(Flavor::Mariadb)
+    .on(|shape| shape.each(|number| format!("--gtid-domain-id={number}"))),
+    Scenario::new(
+        "several-names",
+        "A full role cycle with replicas that know their source by different host names",
+        |stage| Box::pin(full_circle(stage)),
+    )
+    .on(|shape| shape.settings.own.push((1, "--report-host=localhost".into())))
+    .after(|stage| Box::pin(rename_source(stage))),
+    Scenario::new(
+        "tls-demanded",
+        "A full role cycle with TLS for replication, which the servers or the account require",
+        |stage| Box::pin(over_tls(stage)),
+    )
+    .varying(&["by the servers", "by the account"])
+    .on(|shape| shape.settings.tls = Tls::Used)
+    .after(|stage| Box::pin(replicate_over_tls(stage))),
+    Scenario::new(
+        "tls-offered",
+        "A full role cycle with optional TLS: the replicas keep using it",
+        |stage| Box::pin(over_tls(stage)),
+    )
+    .on(|shape| shape.settings.tls = Tls::Offered)
+    .after(|stage| Box::pin(replicate_over_tls(stage))),
+    Scenario::new(
+        "file-positions",
+        "One replica uses file and position, the others GTIDs: all are repointed to the new primary",
+        |stage| Box::pin(by_position(stage)),
+    ),
+    Scenario::new("to-and-fro", "Five switchovers back and forth under load", |stage| {
+        Box::pin(to_and_fro(stage))
+    })
+    .losing_nothing(),
+];
+
+const PATIENT: Duration = Duration::from_secs(30);
+
+async fn full_circle(stage: &mut Stage<'_>) -> Result<()> {
+    let first = stage.topology.server(1);
+    // Stop the writes: a transaction that only the dead primary had would rightly prevent it from rejoining.
+    stage.client().rest(true);
+    stage.topology.wait_equal(&first, &stage.topology.others(1), PATIENT).await?;
+    let since = stage.mark_fault();
+    first.kill().await?;
+    stage.fault_is_in_place();
+    stage.client().rest(false);
+    stage.await_recovery(&[1], since).await?;
+    if stage.record.outcome != Outcome::Recovered {
+        return Ok(());
+    }
+    stage
+        .old_primary_returns(1, async |stage| {
+            let old = stage.topology.server(1);
+            // Start it read-only, because stray writes before the fence are not the subject here.
+            old.launch_read_only(stage.run_dir)?;
+            old.wait_answer().await.map(|()| None)
+        })
+        .await?;
+    stage.topology.wait_follows(&first, &stage.primary(), PATIENT).await?;
+    proven(stage).await;
+    one_channel_each(stage).await;
+    stage
+        .group
+        .json(&["ack", "--cluster", &first.address(), "--comment", "acknowledged by the test"])
+        .await?;
+    planned::switch_to(stage, 1).await?;
+    one_channel_each(stage).await;
+    no_transaction_left(stage).await
+}
+
+/// Checks that the write with which the recovery verified the new primary was committed.
+async fn proven(stage: &mut Stage<'_>) {
+    let rows = stage.primary().root(PATIENT).value("SELECT COUNT(*) FROM quorate.verified_write").await;
+    if !matches!(&rows, Ok(Some(count)) if count != "0") {
+        stage.record.violations.push(format!("the new primary has no committed verification row: {rows:?}"));
+    }
+}
+
+/// Checks that each replica has one channel and the primary has none.
+async fn one_channel_each(stage: &mut Stage<'_>) {
+    for server in &stage.topology.servers {
+        let wanted = usize::from(server.number != stage.primary);
+        let channels = server.channels().await;
+        if channels.len() != wanted {
+            stage.record.violations.push(format!("{server} has {} channels: {channels:?}", channels.len()));
+        }
+    }
+}
+
+/// Checks that no node has left a transaction open. It would hold locks and block other sessions' changes of
+/// settings.
+async fn no_transaction_left(stage: &mut Stage<'_>) -> Result<()> {
+    let open = "SELECT COUNT(*) FROM information_schema.innodb_trx t JOIN information_schema.processlist p \
+                ON p.id = t.trx_mysql_thread_id WHERE p.user = 'quorate' AND t.trx_started < NOW() - INTERVAL 1 SECOND";
+    for server in &stage.topology.servers {
+        let mut root = server.root(PATIENT);
+        let none = wait::every(
+            Duration::from_millis(100),
+            "the nodes' transactions to finish",
+            PATIENT,
+            async || (root.value(open).await.ok()??.as_str() == "0").then_some(()),
+        );
+        if let Err(error) = none.await {
+            stage.record.violations.push(format!("{server}: {error:#}"));
+        }
+    }
+    Ok(())
+}
+
+/// Points one replica at `localhost` and one at `LocalHost`. The others keep the IP address.
+async fn rename_source(stage: &mut Stage<'_>) -> Result<()> {
+    let flavor = stage.topology.flavor;
+    let port = stage.topology.server(1).port;
+    for (number, name) in [(2, "localhost"), (3, "LocalHost")] {
+        let change = flavor.change_source(name, port, Duration::from_millis(500), "");
+        let stop = if flavor == Flavor::Mysql { "STOP REPLICA" } else { "STOP SLAVE" };
+        stage.topology.server(number).admin(&[stop, &change, &flavor.start_replica("")]).await?;
+    }
+    Ok(())
+}
+
+async fn replicate_over_tls(stage: &mut Stage<'_>) -> Result<()> {
+    let flavor = stage.topology.flavor;
+    let (stop, change) = match flavor {
+        Flavor::Mysql => ("STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_SSL=1"),
+        Flavor::Mariadb => ("STOP SLAVE", "CHANGE MASTER TO MASTER_SSL=1"),
+    };
+    for replica in stage.topology.others(1) {
+        replica.admin(&[stop, change, &flavor.start_replica("")]).await?;
+    }
+    for server in &stage.topology.servers {
+        match stage.record.variant.as_str() {
+            "by the servers" => {
+                server.admin(&["SET GLOBAL require_secure_transport=ON"]).await?;
+                server.add_options(&["--require-secure-transport=ON"]);
+            }
+            "by the account" => server.locally(&["ALTER USER 'repl'@'%' REQUIRE SSL"]).await?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+async fn over_tls(stage: &mut Stage<'_>) -> Result<()> {
+    full_circle(stage).await?;
+    for server in &stage.topology.servers {
+        if server.channels().await.iter().any(|channel| !channel.tls) {
+            stage.record.violations.push(format!("{server} replicates in clear text"));
+        }
+    }
+    Ok(())
+}
+
+/// Kills the primary while one replica uses file and position, like a replica that was set up from a dump
+/// long ago.
+async fn by_position(stage: &mut Stage<'_>) -> Result<()> {
+    let replica = stage.topology.server(3);
+    let (stop, change) = match stage.topology.flavor {
+        Flavor::Mysql => ("STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION=0"),
+        Flavor::Mariadb => ("STOP SLAVE", "CHANGE MASTER TO MASTER_USE_GTID=no"),
+    };
+    replica.admin(&[stop, change, &stage.topology.flavor.start_replica("")]).await?;
+    stage.topology.wait_follows(&replica, &stage.primary(), PATIENT).await?;
+    super::primary_faults::kill(stage).await
+}
+
+async fn to_and_fro(stage: &mut Stage<'_>) -> Result<()> {
+    stage.mark_fault();
+    stage.fault_is_in_place();
+    for to in [2, 1, 2, 3, 1] {
+        planned::switch_to(stage, to).await?;
+        if stage.record.outcome != Outcome::Recovered {
+            return Ok(());
+        }
+        let seen = stage.client().count();
+        wait::until("writes between two switchovers", PATIENT, async || {
+            (stage.client().count() > seen + 100).then_some(())
+        })
+        .await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,402 @@
+//! The test environment of one run: servers, the group that monitors them, the clients, the poller and the
+//! run's record.
+
+use crate::{
+    check::evidence::{Event, Thawed},
+    client::Client,
+    evidence_level::Depth,
+    flavor::Flavor,
+    gather::usage::Meter,
+    group::{Group, Recovery},
+    harness_error::RigError,
+    install::Install,
+    net::Net,
+    node::Kit,
+    record::{Outcome, Record},
+    run_dir::RunDir,
+    server::{Server, options},
+    test_case::Act,
+    topology::{Shape, Topology},
+    wait, wall,
+    watch::Watch,
+};
+use anyhow::{Context, Result, anyhow};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The parameters from which a test environment is created.
+pub struct Setup<'a> {
+    /// This process's directory.
+    pub run_dir: &'a RunDir,
+    /// The server installation.
+    pub install: &'a Install,
+    /// Loopback or namespaces.
+    pub net: &'a Net,
+    /// The binary and configuration of the nodes.
+    pub kit: Kit,
+    /// The topology.
+    pub shape: Shape,
+    /// Number of nodes.
+    pub nodes: u64,
+    /// Prefix of directory names.
+    pub name: String,
+    /// Seed of this run.
+    pub seed: u64,
+    /// Directory through which paused nodes and the harness signal each other.
+    pub pause_dir: Option<PathBuf>,
+    /// How much evidence is collected.
+    pub depth: Depth,
+    /// The test case; `None` for interactive use.
+    pub act: Option<Act>,
+}
+
+/// What clients are guaranteed in a run, in any durability mode.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Terms {
+    /// No acknowledged write may be lost.
+    pub lossless: bool,
+    /// The old primary may take writes while the new one does.
+    pub may_overlap: bool,
+}
+
+/// The test environment of one run.
+pub struct Stage<'a> {
+    /// This process's directory.
+    pub run_dir: &'a RunDir,
+    /// Loopback or namespaces.
+    pub net: &'a Net,
+    /// Voters of the group when the run began.
+    pub voters: usize,
+    /// The servers.
+    pub topology: Topology,
+    /// The nodes.
+    pub group: Group,
+    /// Source of the run's random choices.
+    pub rng: StdRng,
+    /// The run's result so far.
+    pub record: Record,
+    /// The clients, while they write.
+    pub client: Option<Client>,
+    /// The poller of the servers, once the clients have started.
+    pub watch: Option<Watch>,
+    /// The moment of the fault.
+    pub fault: Option<Instant>,
+    /// Whether semi-sync is enabled, in which case no acknowledged write may be lost.
+    pub semi_sync: bool,
+    /// Number of the server the clients should be on at the end.
+    pub primary: usize,
+    /// Directory through which paused nodes and the harness signal each other.
+    pub pause_dir: Option<PathBuf>,
+    /// How much evidence is collected.
+    pub depth: Depth,
+    /// What clients are guaranteed in this run.
+    pub terms: Terms,
+    /// Watches the nodes' memory and disk.
+    pub meter: Meter,
+    /// Servers that were cut off with the old primary.
+    pub cut_off: Vec<usize>,
+    /// Nodes that were frozen and resumed.
+    pub thawed: Vec<Thawed>,
+    /// The harness's actions, with their times in Unix milliseconds.
+    pub told: Vec<(f64, String)>,
+    /// How long a scenario of variable length runs.
+    pub duration: Duration,
+}
+
+/// Timeout of a recovery. It is generous, because the tests assert results and not durations.
+pub const RECOVER_WITHIN: Duration = Duration::from_secs(60);
+
+/// Interval at which the primary is polled for the ownership marker.
+const AT_REST: Duration = Duration::from_secs(1);
+
+impl<'a> Stage<'a> {
+    /// Starts servers and nodes, lets the group adopt the topology, and begins the load.
+    pub async fn set(setup: Setup<'a>, record: &mut Record) -> Result<Stage<'a>> {
+        let Setup { run_dir, install, net, kit, shape, nodes, name, seed, pause_dir, depth, act } = setup;
+        let flavor: Flavor = install.flavor;
+        record.server_options = options::named(flavor, &shape.settings);
+        let topology = Topology::start(run_dir, install, net, &shape, &name)
+            .await
+            .context(RigError::Failed(format!("the {flavor} topology did not start")))?;
+        let group = Group::start(run_dir, net, kit, nodes, &name).await?;
+        let meter = Meter::start(&group);
+        let mut stage = Stage {
+            run_dir,
+            net,
+            voters: group.nodes.len(),
+            topology,
+            group,
+            rng: StdRng::seed_from_u64(seed),
+            record: record.clone(),
+            client: None,
+            watch: None,
+            fault: None,
+            semi_sync: shape.settings.semi_sync.is_some(),
+            primary: 1,
+            pause_dir,
+            depth,
+            terms: act.map(Act::terms).unwrap_or_default(),
+            meter,
+            cut_off: Vec::new(),
+            thawed: Vec::new(),
+            told: Vec::new(),
+            duration: Duration::ZERO,
+        };
+        stage.get_ready(act).await?;
+        Ok(stage)
+    }
+
+    async fn get_ready(&mut self, act: Option<Act>) -> Result<()> {
+        self.group.init().await.context("the group did not form")?;
+        if let Some(act) = act {
+            act.prepare(self).await.context("preparing the servers before discovery")?;
+        }
+        // Discover through a random server. Starting at a replica shows that discovery goes both up and down.
+        let through = self.topology.servers[self.rng.random_range(0..self.topology.servers.len())].address();
+        self.group.discover(&self.topology, &through).await.context("the topology was not adopted")?;
+        if self.semi_sync {
+            // Until the group knows about semi-sync, a recovery would follow the rules for asynchronous
+            // replication.
+            self.group.wait_durability("semi_sync").await?;
+            self.group.wait_ackers_known(&self.primary().address()).await?;
+        }
+        if self.depth == Depth::Light {
+            self.wait_at_rest().await;
+        }
+        self.client = Some(Client::start(&self.topology, self.depth));
+        self.watch = Some(Watch::start(&self.topology, self.depth));
+        wait::until("the client's first 100 writes", Duration::from_secs(30), async || {
+            (self.client().count() >= 100).then_some(())
+        })
+        .await?;
+        // Let the fault fall at a random point of the nodes' probe cycle.
+        tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..1000))).await;
+        Ok(())
+    }
+
+    /// Waits until the primary has the group's ownership marker, so that timings are not measured right after
+    /// adoption. An earlier release creates no marker, and the wait then times out harmlessly.
+    async fn wait_at_rest(&self) {
+        const MARKS: &str = "SELECT COUNT(*)>0 FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
+            AND TABLE_NAME LIKE 'in_care_of_%'";
+        let mut primary = self.primary().root(Duration::from_secs(5));
+        let marked = wait::every(AT_REST, "the ownership marker", AT_REST * 5, async || {
+            (primary.value(MARKS).await.ok()?.as_deref() == Some("1")).then_some(())
+        });
+        let _ = marked.await;
+    }
+
+    /// Returns the running clients.
+    pub fn client(&self) -> &Client {
+        self.client.as_ref().expect("the clients run from setup until the run is judged")
+    }
+
+    /// Returns the poller of the servers.
+    pub fn watch(&self) -> &Watch {
+        self.watch.as_ref().expect("the poller is started during setup")
+    }
+
+    /// Returns the server that clients should be writing to now.
+    pub fn primary(&self) -> Arc<Server> {
+        self.topology.server(self.primary)
+    }
+
+    /// Marks the moment of the fault: all times count from here.
+    pub fn mark_fault(&mut self) -> Instant {
+        self.fault_was(Instant::now())
+    }
+
+    /// Dates a fault that takes time to inject and was begun at `begun`. Its time is that of the server's
+    /// last acknowledged write, which precedes it by about 5 ms at most.
+    pub fn date_fault(&mut self, server: usize, begun: Instant) -> Instant {
+        let acks = self.client().acks();
+        let last = acks.into_iter().filter(|ack| ack.server == server).map(|ack| ack.at).max();
+        self.fault_was(last.map_or(begun, |last| last.max(begun)))
+    }
+
+    fn fault_was(&mut self, at: Instant) -> Instant {
+        self.fault = Some(at);
+        self.told.push((wall::of(at), "the fault".into()));
+        at
+    }
+
+    /// Records an action of the harness for the report.
+    pub fn say(&mut self, what: impl Into<String>) {
+        self.told.push((wall::now(), what.into()));
+    }
+
+    /// Records that the fault was confirmed to be in effect.
+    pub fn fault_is_in_place(&mut self) {
+        self.record.fault_installed = true;
+    }
+
+    /// Returns the milliseconds since the fault.
+    fn since_fault(&self, at: Instant) -> Option<f64> {
+        Some(millis(at.saturating_duration_since(self.fault?)))
+    }
+
+    /// Waits for the recovery of a primary that failed at `since`: the client writes to another server, the
+    /// surviving replicas replicate from it, and the group reports success. The first call fills in the
+    /// record's times.
+    pub async fn await_recovery(&mut self, gone: &[usize], since: Instant) -> Result<()> {
+        let before = self.primary;
+        let recovered = self.see_recovery(gone, since).await;
+        match recovered {
+            Ok(()) => self.record.outcome = Outcome::Recovered,
+            Err(error) => {
+                let newest = self.group.recoveries().await.ok().and_then(|list| list.into_iter().next());
+                self.record.outcome = match newest.as_ref().map(|r| r.state.as_str()) {
+                    Some("cancelled") => Outcome::Cancelled,
+                    _ => Outcome::Failed,
+                };
+                // A recovery that failed or was cancelled was not merely slow. One that never ends is a violation later.
+                self.record.deadline_missed = error.is::<wait::DeadlineMissed>()
+                    && newest.as_ref().is_none_or(|r| r.state == "succeeded" || r.state == "running");
+                let status = newest.map_or_else(
+                    || "no recovery is recorded".to_string(),
+                    |r| format!("{}: {}", r.state, r.reason),
+                );
+                self.record.reason = format!("{error:#}; {status}");
+                self.primary = before;
+            }
+        }
+        Ok(())
+    }
+
+    async fn see_recovery(&mut self, gone: &[usize], since: Instant) -> Result<()> {
+        let deadline = Instant::now() + RECOVER_WITHIN;
+        let left = || deadline.saturating_duration_since(Instant::now());
+        let old = self.primary;
+        let write = wait::until("a client write on another server", left(), async || {
+            self.client().first_elsewhere(old, since)
+        })
+        .await;
+        let is_first = self.record.repointed_ms.is_none();
+        let seen_writable = self.watch().first_writable_elsewhere(old, since).map(|c| c.at);
+        if is_first {
+            self.record.writable_ms = seen_writable.and_then(|at| self.since_fault(at));
+        }
+        let write = write?;
+        if is_first {
+            self.record.first_write_ms = self.since_fault(write.at);
+            // The poller runs every 5 ms, so a write may be acknowledged before it notices.
+            self.record.writable_ms = self.since_fault(seen_writable.map_or(write.at, |at| at.min(write.at)));
+        }
+        self.primary = write.server;
+
+        let new = self.primary();
+        for replica in
+            self.topology.servers.iter().filter(|s| s.number != new.number && !gone.contains(&s.number))
+        {
+            // A second-tier replica may stay under its source, unless that source is gone.
+            let own = self.topology.first_source(replica.number);
+            let stays = ![1, old].contains(&own.number) && !gone.contains(&own.number);
+            let sources: Vec<String> =
+                [new.address()].into_iter().chain(stays.then(|| own.address())).collect();
+            self.topology.wait_follows_one_of(replica, &sources, left()).await?;
+        }
+        if is_first {
+            self.record.repointed_ms = self.since_fault(Instant::now());
+        }
+        let address = new.address();
+        wait::every(Duration::from_millis(50), "the group to end its recovery", left(), async || {
+            let recoveries = self.group.recoveries().await.ok()?;
+            let is_done = |r: &Recovery| r.state == "succeeded" && r.new_primary.as_deref() == Some(&address);
+            (recoveries.iter().all(|r| r.state != "running") && recoveries.iter().any(is_done)).then_some(())
+        })
+        .await
+    }
+
+    /// Watches for `during` in a scenario in which nothing may happen, and fails the run if another server
+    /// becomes writable. Recoveries are checked when the run is judged.
+    pub async fn await_nothing(&mut self, during: Duration) -> Result<()> {
+        let since = self.fault.unwrap_or_else(Instant::now);
+        let end = Instant::now() + during;
+        while Instant::now() < end {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            if let Some(change) = self.watch().first_writable_elsewhere(self.primary, since) {
+                self.record.violations.push(format!("server {} became writable", change.server));
+                self.record.outcome = Outcome::Failed;
+                return Ok(());
+            }
+        }
+        self.record.outcome = Outcome::Nothing;
+        Ok(())
+    }
+
+    /// Brings the old primary back with `action`, and checks that it is fenced and then rejoined or
+    /// quarantined. `action` returns when the server became reachable, if that differs from when the action
+    /// began.
+    pub async fn old_primary_returns(
+        &mut self,
+        old: usize,
+        action: impl AsyncFnOnce(&Stage) -> Result<Option<Instant>>,
+    ) -> Result<()> {
+        // A client that missed the failover keeps trying it.
+        self.client().pin(old);
+        let back = Instant::now();
+        let back = action(self).await?.unwrap_or(back);
+        let new = self.primary().address();
+        let server = self.topology.server(old);
+        let mut last = String::new();
+        let settled = wait::every(
+            Duration::from_millis(20),
+            &format!("{server} to be fenced and rejoined or quarantined"),
+            RECOVER_WITHIN,
+            async || {
+                let fenced = server.is_read_only().await;
+                let status = server.replica_status().await;
+                last = format!("read only {fenced:?}, replication {status:?}");
+                let rejoined = status.is_some_and(|s| s.source == new && s.is_running());
+                (fenced? && (rejoined || self.is_quarantined(&server).await)).then_some(())
+            },
+        )
+        .await;
+        let greeted = self.watch().greets_since(old, back).unwrap_or(back);
+        let last_ack =
+            self.client().acks().into_iter().filter(|a| a.server == old && a.at > back).map(|a| a.at).max();
+        self.record.returned_acks_ms =
+            Some(last_ack.map_or(0.0, |at| millis(at.saturating_duration_since(greeted))));
+        if self.semi_sync && last_ack.is_some() {
+            self.record
+                .violations
+                .push("the old primary acknowledged writes in semi-sync mode after it came back".into());
+        }
+        if let Err(error) = settled {
+            self.record.violations.push(format!("{error:#}; {last}"));
+        }
+        Ok(())
+    }
+
+    async fn is_quarantined(&self, server: &Server) -> bool {
+        let address = server.address();
+        let events = self.group.events().await.unwrap_or_default();
+        events.iter().any(|e| e["kind"] == "quarantined" && e["server"] == address.as_str())
+    }
+
+    /// Records the times of the first verdict and of the first recovery start after the fault, from the
+    /// group's events.
+    pub fn read_event_times(&mut self, events: &[Event]) {
+        let Some(fault) = self.fault else { return };
+        // The nodes' times are whole milliseconds.
+        let fault = wall::of(fault).floor();
+        let first = |kind: &str| {
+            let times = events.iter().filter(|e| e.kind == kind).map(|e| e.time_ms);
+            times.filter(|at| *at >= fault).min_by(f64::total_cmp).map(|at| at - fault)
+        };
+        self.record.detected_ms = first("verdict");
+        self.record.started_ms = first("recovery_started");
+    }
+
+    /// Takes the clients, so that the caller can stop them.
+    pub fn take_client(&mut self) -> Result<Client> {
+        self.client.take().ok_or_else(|| anyhow!("the clients were already stopped"))
+    }
+}
+
+/// Converts a duration to fractional milliseconds.
+pub fn millis(d: Duration) -> f64 {
+    (d.as_secs_f64() * 1_000_000.0).round() / 1000.0
+}

@@ -1,0 +1,235 @@
+//! Authenticates and authorizes a request. This happens once per request on every port, before the message is
+//! read.
+//!
+//! A caller is identified by a certificate, a password, a header from a trusted proxy or, over loopback, the
+//! local account that owns the other end of the connection.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use rustls_pki_types::CertificateDer;
+use sha2::{Digest as _, Sha256};
+use tokio::{sync::Semaphore, task::spawn_blocking, time::sleep};
+use tonic::{
+    Code, Status,
+    codegen::http::{Extensions, HeaderMap, Request},
+    transport::server::{TcpConnectInfo, TlsConnectInfo},
+};
+use webpki::EndEntityCert;
+
+use super::NAME_MAX;
+use crate::{
+    api::status::status,
+    authorization::{ActiveRules, Grant, Name, Port, Role, SharedRules, accounts},
+};
+
+/// The maximum number of concurrent password checks. Each takes milliseconds of CPU time.
+const COMPARED_AT_ONCE: usize = 2;
+/// The delay before a wrong password is reported.
+const WRONG: Duration = Duration::from_millis(500);
+/// Headers that proxies add. If one is present, the owner of the connection is acting for another user.
+const OF_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
+
+/// The authentication and authorization of one port.
+pub struct Entry {
+    port: Port,
+    rules: SharedRules,
+    comparing: Arc<Semaphore>,
+}
+
+/// A request extension that is added once the request has been admitted.
+#[derive(Debug, Clone)]
+pub struct Admitted {
+    /// The caller's identity and permissions.
+    pub grant: Grant,
+}
+
+/// A request extension that requires an authenticated caller, whatever role the rules give to anonymous
+/// callers.
+#[derive(Debug, Clone, Copy)]
+pub struct NameNeeded;
+
+/// The evidence of the caller's identity that a request carries.
+pub struct Signs {
+    /// The rules that were in force when the request arrived.
+    active: Arc<ActiveRules>,
+    path: String,
+    from: Option<(SocketAddr, SocketAddr)>,
+    certificate: Option<String>,
+    /// The user name and password.
+    login: Option<(String, String)>,
+    /// The user name in the proxy header.
+    proxied: Option<String>,
+    by_proxy: bool,
+    name_needed: bool,
+}
+
+impl Entry {
+    pub fn new(port: Port, rules: SharedRules) -> Self {
+        Self { port, rules, comparing: Arc::new(Semaphore::new(COMPARED_AT_ONCE)) }
+    }
+
+    /// Extracts the evidence of the caller's identity from a request.
+    pub fn signs<B>(&self, request: &Request<B>) -> Signs {
+        let (headers, extensions) = (request.headers(), request.extensions());
+        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
+        let active = self.rules.active();
+        Signs {
+            path: request.uri().path().to_owned(),
+            from: ends(extensions),
+            certificate: certificate(extensions),
+            login: active.users.is_some().then(|| login(headers)).flatten(),
+            proxied: active.rules.proxy_header.as_deref().and_then(text).filter(|name| !name.is_empty()),
+            by_proxy: OF_PROXIES.iter().any(|name| headers.contains_key(*name)),
+            name_needed: extensions.get::<NameNeeded>().is_some(),
+            active,
+        }
+    }
+
+    /// Admits a request, or returns the reason why it is rejected.
+    pub async fn admit(&self, evidence: Signs) -> Result<Admitted, Status> {
+        let Some(needed) = Role::needed(&evidence.path) else {
+            let grant = Grant { name: None, role: None, clusters: Vec::new() };
+            return Ok(Admitted { grant });
+        };
+        let name = self.told(&evidence).await?;
+        let mut grant = evidence.active.rules.grant(self.port, name);
+        if grant.name.is_none()
+            && (evidence.name_needed || grant.may(needed).is_err())
+            && let Some(account) = self.account(&evidence).await
+        {
+            grant = evidence.active.rules.grant(self.port, Some(account));
+        }
+        match grant.may(needed) {
+            Ok(()) if evidence.name_needed && grant.name.is_none() => {
+                Err(evidence.nameless("anonymous callers cannot make changes this way"))
+            }
+            Ok(()) => Ok(Admitted { grant }),
+            Err(why) if evidence.may_say_more(&grant) => Err(evidence.nameless(&why)),
+            Err(why) => Err(denied(why)),
+        }
+    }
+
+    /// Returns the name that the request's proxy header, password or certificate proves.
+    async fn told(&self, evidence: &Signs) -> Result<Option<Name>, Status> {
+        if let Some(name) = &evidence.proxied
+            && evidence.is_proxy()
+        {
+            return Ok(Some(Name::Proxied(short(name.clone()))));
+        }
+        if let Some((name, password)) = evidence.login.clone() {
+            return self.compare(evidence, name, password).await.map(Some);
+        }
+        Ok(evidence.certificate.clone().filter(|_| !evidence.is_proxy()).map(Name::Certificate))
+    }
+
+    async fn compare(&self, evidence: &Signs, name: String, password: String) -> Result<Name, Status> {
+        match self.is_right(evidence, &name, &password).await {
+            Ok(true) => Ok(Name::User(short(name))),
+            Ok(false) => {
+                sleep(WRONG).await;
+                Err(evidence.nameless("wrong user name or password"))
+            }
+            Err(why) => {
+                tracing::warn!(why, "cannot read the users file (`rights.users_file`)");
+                Err(evidence.nameless("the users file cannot be read; see this node's log"))
+            }
+        }
+    }
+
+    /// Verifies a password. Cached passwords bypass the semaphore, so that valid users do not queue behind
+    /// password guessing.
+    async fn is_right(&self, evidence: &Signs, name: &str, password: &str) -> Result<bool, String> {
+        let Some(users) = evidence.active.users.clone() else { return Ok(false) };
+        if let Some(is_valid) = users.remembers(name, password).map_err(|error| error.to_string())? {
+            return Ok(is_valid);
+        }
+        let _permit = self.comparing.acquire().await;
+        let (name, password) = (name.to_owned(), password.to_owned());
+        let compared = spawn_blocking(move || users.compare(&name, &password)).await;
+        compared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+
+    /// Returns the local account that owns the other end of a loopback connection, unless the caller is a
+    /// proxy. A system account counts only if a rule lists it.
+    async fn account(&self, evidence: &Signs) -> Option<Name> {
+        let (from, to) = evidence.from.filter(|_| !evidence.by_proxy && !evidence.is_proxy())?;
+        let account = spawn_blocking(move || accounts::find(from, to)).await.ok()??;
+        let name = Name::Account(short(account.name));
+        (!account.is_system || evidence.active.rules.lists(&name)).then_some(name)
+    }
+}
+
+impl Signs {
+    /// Returns whether a refused caller has not logged in yet and could. This includes a browser on this host.
+    fn may_say_more(&self, grant: &Grant) -> bool {
+        match grant.name {
+            None => true,
+            Some(Name::Account(_)) => self.active.users.is_some(),
+            Some(_) => false,
+        }
+    }
+
+    /// Returns whether the request comes from a proxy that is trusted to name the user.
+    fn is_proxy(&self) -> bool {
+        let address = self.from.map(|(from, _)| from.ip().to_canonical().to_string());
+        let known = |name: &Option<String>| {
+            name.as_ref().is_some_and(|name| self.active.rules.proxies.contains(name))
+        };
+        known(&address) || known(&self.certificate)
+    }
+
+    fn nameless(&self, why: &str) -> Status {
+        let methods = match self.active.users {
+            Some(_) => "with a client certificate, or a user name and password",
+            None => "with a client certificate, or connect from this host as a regular user",
+        };
+        let metadata = self.active.users.is_some().then(|| ("login", "password".to_owned()));
+        let text = format!("{why}. Authenticate {methods}");
+        status(Code::Unauthenticated, "NAME_NEEDED", text, metadata.into_iter().collect(), None)
+    }
+}
+
+/// Returns the error for an authenticated caller that lacks permission.
+pub fn denied(why: String) -> Status {
+    status(Code::PermissionDenied, "PERMISSION_DENIED", why, vec![], None)
+}
+
+/// Returns the remote and the local address of the connection.
+fn ends(extensions: &Extensions) -> Option<(SocketAddr, SocketAddr)> {
+    let tls = extensions.get::<TlsConnectInfo<TcpConnectInfo>>().map(|info| info.get_ref());
+    let info = extensions.get::<TcpConnectInfo>().or(tls)?;
+    info.remote_addr().zip(info.local_addr())
+}
+
+fn certificate(extensions: &Extensions) -> Option<String> {
+    let chain = extensions.get::<TlsConnectInfo<TcpConnectInfo>>()?.peer_certs()?;
+    chain.first().map(name_in)
+}
+
+/// Parses `Authorization: Basic ...` (RFC 7617).
+fn login(headers: &HeaderMap) -> Option<(String, String)> {
+    let (scheme, coded) = headers.get("authorization")?.to_str().ok()?.split_once(' ')?;
+    let plain = BASE64_STANDARD.decode(coded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let (name, password) = std::str::from_utf8(&plain).ok()?.split_once(':')?;
+    Some((name.to_owned(), password.to_owned()))
+}
+
+/// Returns the first DNS name of a certificate, or its fingerprint if it has no readable name. The TLS
+/// handshake has already verified the chain.
+fn name_in(certificate: &CertificateDer<'static>) -> String {
+    let named = EndEntityCert::try_from(certificate)
+        .ok()
+        .and_then(|certificate| certificate.valid_dns_names().next().map(str::to_owned));
+    short(named.unwrap_or_else(|| {
+        let hash = Sha256::digest(certificate);
+        let start: String = hash.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        format!("sha256 {start}")
+    }))
+}
+
+fn short(mut name: String) -> String {
+    name.truncate(name.floor_char_boundary(NAME_MAX));
+    name.retain(|c| !c.is_control());
+    name
+}

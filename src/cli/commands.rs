@@ -1,0 +1,263 @@
+//! Runs the client subcommands. Each builds a request, calls a node and prints the response.
+
+mod arrange;
+mod check;
+mod events;
+mod import;
+mod nodes;
+mod operate;
+mod settings;
+mod status;
+
+use tonic::transport::Channel;
+
+use super::{
+    Printer,
+    args::{Cli, ImportVerb, Verb},
+    connect::Session,
+    error::{CliError, EXIT_FAILED},
+    json, show,
+    show::style::{Paint, harmless},
+    write_out,
+};
+use crate::{
+    model::guide,
+    proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient},
+};
+
+/// The largest response that is accepted.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+fn topology(channel: Channel) -> TopologyClient<Channel> {
+    TopologyClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+fn recovery(channel: Channel) -> RecoveryClient<Channel> {
+    RecoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+/// Calls a gRPC method through the session, which tries each endpoint: `ask!(session, client, method,
+/// request)`.
+macro_rules! ask {
+    ($session:expr, $client:expr, $method:ident, $request:expr) => {
+        $session
+            .ask($request, |channel, request| async move { $client(channel).$method(request).await })
+            .await
+    };
+}
+pub(super) use ask;
+
+/// Runs a subcommand.
+pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
+    if let Verb::Completions { shell } = cli.verb {
+        return completions(shell);
+    }
+    if let Verb::Explain { what } = &cli.verb
+        && let Some((code, text)) = guide::about(what)
+    {
+        return out
+            .print(|| serde_json::json!({"code": code, "text": text}), |_| format!("{code}\n\n{text}\n"));
+    }
+    let mut session = Session::new(&cli.connect)?;
+    let session = &mut session;
+    match cli.verb {
+        Verb::Clusters => clusters(session, out).await,
+        Verb::Status { cluster } => status::run(session, out, cluster).await,
+        Verb::Topology { cluster, plain, table } => show_topology(session, out, cluster, plain, table).await,
+        Verb::Problems { cluster } => problems(session, out, cluster).await,
+        Verb::Check { target } => check::run(session, out, target).await,
+        Verb::Explain { what } => explain(session, out, what).await,
+        Verb::Plan { cluster } => plan(session, out, cluster).await,
+        Verb::Candidate { cluster } => candidate(session, out, cluster).await,
+        Verb::Recoveries { cluster, limit } => recoveries(session, out, cluster, limit).await,
+        Verb::Observations { cluster, limit } => observations(session, out, cluster, limit).await,
+        Verb::Recovery { id } => one_recovery(session, out, id).await,
+        Verb::Events(args) => events::run(session, out, args).await,
+        Verb::Discover { address, alias, dry_run } => {
+            discover(session, out, (address, alias), dry_run, false).await
+        }
+        Verb::TakeOver { address, alias, dry_run } => {
+            discover(session, out, (address, alias), dry_run, true).await
+        }
+        Verb::Ack { recovery, cluster, comment, .. } => {
+            operate::acknowledge(session, out, recovery, cluster, comment).await
+        }
+        Verb::Switchover { cluster, to, dry_run, kill_writers, waive, no_wait } => {
+            let request = pb::SwitchoverRequest {
+                cluster,
+                to: to.unwrap_or_default(),
+                kill_writers,
+                waive: operate::switchover_waivers(&waive),
+                request_id: session.request_id.clone(),
+                validate_only: dry_run,
+                by: session.by.clone(),
+            };
+            let response = ask!(session, recovery, switchover, request)?;
+            operate::finish(session, out, response, no_wait).await
+        }
+        Verb::Failover { cluster, to, dry_run, waive, no_wait } => {
+            let request = pb::FailoverRequest {
+                cluster,
+                to: to.unwrap_or_default(),
+                waive: waive.into_iter().map(|w| operate::waiver(w).into()).collect(),
+                request_id: session.request_id.clone(),
+                validate_only: dry_run,
+                by: session.by.clone(),
+            };
+            let response = ask!(session, recovery, failover, request).map_err(operate::with_waiver)?;
+            operate::finish(session, out, response, no_wait).await
+        }
+        Verb::Nodes(verb) => nodes::run(session, out, verb).await,
+        Verb::Serve { .. } | Verb::Proxy(_) | Verb::Completions { .. } => {
+            Err(CliError::usage("not a client command"))
+        }
+        Verb::Import(ImportVerb::Orchestrator(args)) => import::run(session, out, args).await,
+        Verb::Arrange(verb) => arrange::run(session, out, verb).await,
+        other => settings::run(session, out, other).await,
+    }
+}
+
+fn completions(shell: clap_complete::Shell) -> Result<(), CliError> {
+    let mut text = Vec::new();
+    clap_complete::generate(shell, &mut <Cli as clap::CommandFactory>::command(), "quorate", &mut text);
+    super::write_out(&String::from_utf8_lossy(&text))
+}
+
+async fn clusters(session: &mut Session, out: &Printer) -> Result<(), CliError> {
+    let list = ask!(
+        session,
+        topology,
+        list_clusters,
+        pb::ListClustersRequest { stale: session.stale, ..Default::default() }
+    )?;
+    // A cluster's summary does not distinguish observe mode from disabled recoveries.
+    let settings = match !out.json && list.clusters.iter().any(|cluster| !cluster.recoveries_enabled) {
+        true => ask!(
+            session,
+            settings::operations,
+            get_settings,
+            pb::GetSettingsRequest { stale: session.stale }
+        )?,
+        false => pb::Settings::default(),
+    };
+    out.print(
+        || json::derive_all(&list.clusters),
+        |paint| show::lists::clusters(&list.clusters, &settings, paint),
+    )
+}
+
+async fn show_topology(
+    session: &mut Session,
+    out: &Printer,
+    cluster: Option<String>,
+    plain: bool,
+    table: bool,
+) -> Result<(), CliError> {
+    let stale = session.stale;
+    let cluster = match cluster {
+        Some(cluster) => cluster,
+        None => only_cluster(session).await?,
+    };
+    let response = ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?;
+    if plain {
+        let tree = show::tree::members(&response.members, Paint(false));
+        return write_out(&harmless(&show::layout::fit(&tree, None), false));
+    }
+    out.print(|| json::cluster(&response), |paint| show::tree::cluster(&response, table, paint))
+}
+
+async fn only_cluster(session: &mut Session) -> Result<String, CliError> {
+    let list = ask!(
+        session,
+        topology,
+        list_clusters,
+        pb::ListClustersRequest { stale: session.stale, ..Default::default() }
+    )?;
+    let name = |c: &pb::ClusterSummary| show::cluster_name(&c.alias, &c.cluster).to_owned();
+    match list.clusters.as_slice() {
+        [one] => Ok(one.cluster.clone()),
+        [] => Err(CliError::local("no clusters yet; add one with `quorate discover HOST:PORT`")),
+        many => {
+            let names: Vec<String> = many.iter().map(name).collect();
+            Err(CliError::usage(format!("there are several clusters; name one of: {}", names.join(", "))))
+        }
+    }
+}
+
+async fn problems(session: &mut Session, out: &Printer, cluster: Option<String>) -> Result<(), CliError> {
+    let request = pb::ListProblemsRequest { cluster: cluster.unwrap_or_default(), stale: session.stale };
+    let list = ask!(session, topology, list_problems, request)?;
+    out.print(|| json::derive_all(&list.problems), |paint| show::lists::problems(&list.problems, paint))
+}
+
+async fn explain(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
+    let response = ask!(session, recovery, explain, pb::ExplainRequest { cluster, stale: session.stale })?;
+    out.print(|| json::derive(&response), |paint| show::recovery::explain(&response, paint))
+}
+
+async fn plan(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
+    let response = ask!(session, recovery, get_plan, pb::GetPlanRequest { cluster, stale: session.stale })?;
+    out.print(|| json::derive(&response), |paint| show::recovery::plan(&response, paint))
+}
+
+async fn candidate(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
+    let plan = ask!(session, recovery, get_plan, pb::GetPlanRequest { cluster, stale: session.stale })?;
+    if plan.new_primary.is_empty() {
+        let why: Vec<&str> = plan.blocked_by.iter().map(|refusal| refusal.text.as_str()).collect();
+        return Err(CliError::new(EXIT_FAILED, "NO_SAFE_CANDIDATE", why.join("; ")));
+    }
+    let why = plan.considered.iter().find(|server| server.chosen).map(|server| server.why.as_str());
+    out.print(
+        || serde_json::json!({"cluster": plan.cluster, "candidate": plan.new_primary, "why": why}),
+        |_| format!("{}\n", plan.new_primary),
+    )
+}
+
+async fn recoveries(
+    session: &mut Session,
+    out: &Printer,
+    cluster: Option<String>,
+    limit: u32,
+) -> Result<(), CliError> {
+    let cluster = cluster.unwrap_or_default();
+    let request = pb::ListRecoveriesRequest { cluster, limit, before: 0, stale: session.stale };
+    let list = ask!(session, recovery, list_recoveries, request)?;
+    out.print(|| json::derive_all(&list.recoveries), |paint| show::recovery::list(&list.recoveries, paint))
+}
+
+async fn observations(
+    session: &mut Session,
+    out: &Printer,
+    cluster: Option<String>,
+    limit: u32,
+) -> Result<(), CliError> {
+    let (cluster, stale) = (cluster.unwrap_or_default(), session.stale);
+    let request = pb::ListObservationsRequest { cluster, limit, stale };
+    let list = ask!(session, recovery, list_observations, request)?.observations;
+    out.print(|| json::observations(&list), |_| show::lists::observations(&list))
+}
+
+async fn one_recovery(session: &mut Session, out: &Printer, id: u64) -> Result<(), CliError> {
+    let request = pb::GetRecoveryRequest { recovery: id, stale: session.stale };
+    let record = ask!(session, recovery, get_recovery, request)?;
+    out.print(|| json::derive(&record), |paint| show::recovery::whole(&record, paint))
+}
+
+async fn discover(
+    session: &mut Session,
+    out: &Printer,
+    (address, alias): (String, Option<String>),
+    dry_run: bool,
+    take_over: bool,
+) -> Result<(), CliError> {
+    let request = pb::DiscoverRequest {
+        address,
+        alias: alias.unwrap_or_default(),
+        take_over,
+        request_id: session.request_id.clone(),
+        validate_only: dry_run,
+        by: session.by.clone(),
+    };
+    let found = ask!(session, topology, discover, request)?;
+    out.print(|| json::derive(&found), |paint| show::lists::discovered(&found, dry_run, paint))
+}

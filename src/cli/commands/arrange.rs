@@ -1,0 +1,237 @@
+//! The subcommands that change the replication topology or a single server. Each builds a request; sending
+//! it, waiting and printing the result are shared.
+
+mod drain;
+mod errant;
+mod show;
+mod tree;
+
+use std::io::{IsTerminal, Write};
+
+use tokio::time::{Duration, Instant, sleep};
+use tonic::transport::Channel;
+
+use super::{ask, topology};
+use crate::{
+    cli::{
+        Printer,
+        args::{ArrangeVerb, Switch, Threads, Way},
+        connect::Session,
+        error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
+        json,
+        show::style::Paint,
+    },
+    proto::v1::{
+        self as pb,
+        arrange_client::ArrangeClient,
+        arrange_request::{Below, Replicas, SemiSync, Servers, Tend, Tree, Wish, tend::Want},
+    },
+};
+
+/// The timeout of one long poll.
+const WAIT_MS: u32 = 2_000;
+/// How long the CLI keeps waiting while no node responds. The operation continues without it.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+fn client(channel: Channel) -> ArrangeClient<Channel> {
+    ArrangeClient::new(channel).max_decoding_message_size(super::ANSWER_BYTES_MAX)
+}
+
+/// Runs one of these subcommands.
+pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Result<(), CliError> {
+    let (change, flags) = match verb {
+        ArrangeVerb::Move { servers, replicas_of, matching, below, way: flags, .. } => {
+            let change = match (replicas_of, below) {
+                (Some(of), target) => Wish::Replicas(Replicas {
+                    of,
+                    target: target.unwrap_or_default(),
+                    matching: matching.unwrap_or_default(),
+                }),
+                (None, Some(target)) => Wish::Below(Below { servers, target }),
+                (None, None) => Wish::Up(Servers { servers }),
+            };
+            (change, flags)
+        }
+        ArrangeVerb::Regroup { server, way: flags } => (Wish::Regroup(server), flags),
+        ArrangeVerb::Swap { server, way: flags } => (Wish::Swap(server), flags),
+        ArrangeVerb::Pair { server, end, way: flags } => (tend(server, Want::Pair(!end)), flags),
+        ArrangeVerb::Replica { what, server, way: flags } => {
+            let want = match what {
+                Threads::Start => Want::Replicate(true),
+                Threads::Stop => Want::Replicate(false),
+                Threads::Restart => Want::Restart(true),
+                Threads::Skip => Want::Skip(true),
+                Threads::RenewAccount => Want::RenewAccount(true),
+                Threads::Reset => Want::ReceiveAnew(true),
+            };
+            (tend(server, want), flags)
+        }
+        ArrangeVerb::ReadOnly { switch, server, way: flags } => {
+            (tend(server, Want::ReadOnly(switch == Switch::On)), flags)
+        }
+        ArrangeVerb::Delay { server, late, way: flags } => {
+            (tend(server, Want::DelayS(late.ms().div_ceil(1_000))), flags)
+        }
+        ArrangeVerb::FlushLogs { server, way: flags } => (tend(server, Want::FlushLogs(true)), flags),
+        ArrangeVerb::PurgeLogs { server, before, way: flags } => {
+            (tend(server, Want::PurgeLogs(before.unwrap_or_default())), flags)
+        }
+        ArrangeVerb::Errant { target, rebuild: true, way: flags, .. } => {
+            (tend(target, Want::RebuildErrant(true)), flags)
+        }
+        ArrangeVerb::Errant { target, adopt: false, .. } => return errant::run(session, out, target).await,
+        ArrangeVerb::Errant { target, way: flags, .. } => (tend(target, Want::AdoptErrant(true)), flags),
+        ArrangeVerb::Detach { servers, way: flags } => (Wish::Detach(Servers { servers }), flags),
+        ArrangeVerb::Attach { servers, way: flags } => (Wish::Attach(Servers { servers }), flags),
+        ArrangeVerb::SemiSync { switch, cluster, acks, way: flags } => {
+            let acks = if switch == Switch::On { acks } else { 0 };
+            (Wish::SemiSync(SemiSync { cluster, acks }), flags)
+        }
+        ArrangeVerb::Arrange { cluster, file, yes, way: flags, .. } => {
+            let Some(change) = wished_tree(session, cluster, file.as_deref(), yes || flags.dry_run).await?
+            else {
+                return Ok(());
+            };
+            (change, flags)
+        }
+        ArrangeVerb::Drain { servers, work } => {
+            return drain::drain_servers(session, out, servers, &work).await;
+        }
+        ArrangeVerb::Evacuate { datacenter, work } => {
+            return drain::evacuate(session, out, &datacenter, &work).await;
+        }
+        ArrangeVerb::Return { servers, datacenter, dry_run } => {
+            return match datacenter {
+                Some(datacenter) => drain::return_datacenter(session, out, &datacenter, dry_run).await,
+                None => drain::return_servers(session, out, servers, dry_run).await,
+            };
+        }
+        ArrangeVerb::Operations { cluster, limit } => return list(session, out, cluster, limit).await,
+    };
+    fulfil(session, out, change, flags).await
+}
+
+fn tend(server: String, want: Want) -> Wish {
+    Wish::Tend(Tend { server, want: Some(want) })
+}
+
+async fn list(
+    session: &mut Session,
+    out: &Printer,
+    cluster: Option<String>,
+    limit: u32,
+) -> Result<(), CliError> {
+    let (cluster, stale) = (cluster.unwrap_or_default(), session.stale);
+    let list = ask!(session, client, list_operations, pb::ListOperationsRequest { cluster, limit, stale })?;
+    out.print(|| json::operations(&list.operations), |paint| show::list(&list.operations, paint))
+}
+
+fn request(session: &Session, wish: Wish, dry_run: bool) -> pb::ArrangeRequest {
+    pb::ArrangeRequest {
+        wish: Some(wish),
+        request_id: session.request_id.clone(),
+        validate_only: dry_run,
+        by: session.by.clone(),
+    }
+}
+
+/// Prints the plan, or starts the operation and waits until it ends.
+async fn fulfil(session: &mut Session, out: &Printer, change: Wish, flags: Way) -> Result<(), CliError> {
+    let started = ask!(session, client, arrange, request(session, change, flags.dry_run))?;
+    let waits = started.id != 0 && !flags.no_wait;
+    let operation = if waits { wait(session, out, started).await? } else { started };
+    out.print(|| json::operation(&operation), |paint| show::whole(&operation, paint))?;
+    succeeded(&operation)
+}
+
+fn succeeded(operation: &pb::Operation) -> Result<(), CliError> {
+    match operation.state.as_str() {
+        "undone" | "unfinished" => {
+            let text = match operation.state.as_str() {
+                "undone" => format!("operation {} was aborted and rolled back", operation.id),
+                _ => format!("operation {} was aborted and could not be fully rolled back", operation.id),
+            };
+            Err(CliError::new(EXIT_FAILED, "NOT_SUCCEEDED", text))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Waits until an operation ends, and prints the result of each job as it ends.
+async fn wait(
+    session: &mut Session,
+    out: &Printer,
+    started: pb::Operation,
+) -> Result<pb::Operation, CliError> {
+    let (mut current, mut printed, mut last_response) = (started, 0, Instant::now());
+    loop {
+        if !out.json {
+            current
+                .steps
+                .iter()
+                .skip(printed)
+                .for_each(|step| eprintln!("{}: {}", step.server, step.outcome));
+        }
+        printed = current.steps.len();
+        if !matches!(current.state.as_str(), "running" | "undoing") {
+            return Ok(current);
+        }
+        let (operation, steps) = (current.id, printed as u32);
+        let request = pb::WaitOperationRequest { operation, steps, timeout_ms: WAIT_MS };
+        match ask!(session, client, wait_operation, request) {
+            Ok(newer) => (current, last_response) = (newer, Instant::now()),
+            Err(error) => {
+                let is_transient = matches!(error.exit, EXIT_UNREACHABLE | EXIT_NO_LEADER);
+                if !is_transient || last_response.elapsed() > SILENCE_MAX {
+                    let text = format!(
+                        "operation {operation} is still running, but waiting for it failed: {}",
+                        error.text
+                    );
+                    return Err(CliError { text, ..error });
+                }
+                sleep(Duration::from_millis(200)).await;
+            }
+        }
+    }
+}
+
+/// Reads the desired topology from a file or an editor and, unless `confirmed`, shows the changes and asks
+/// for confirmation. Returns `None` if nothing is to be done.
+async fn wished_tree(
+    session: &mut Session,
+    cluster: String,
+    file: Option<&str>,
+    confirmed: bool,
+) -> Result<Option<Wish>, CliError> {
+    let parse = |text: String| {
+        let edges = tree::edges(&text).map_err(CliError::usage)?;
+        Ok::<_, CliError>(Wish::Tree(Tree { edges, cluster: cluster.clone() }))
+    };
+    if let Some(file) = file.filter(|_| confirmed) {
+        return parse(tree::read(file)?).map(Some);
+    }
+    let request = pb::GetClusterRequest { cluster: cluster.clone(), stale: session.stale };
+    let before = ask!(session, topology, get_cluster, request)?;
+    let change = parse(file.map_or_else(|| tree::edited(&before), tree::read)?)?;
+    if confirmed {
+        return Ok(Some(change));
+    }
+    let planned = ask!(session, client, arrange, self::request(session, change.clone(), true))?;
+    if planned.jobs.is_empty() {
+        eprint!("{}", show::whole(&planned, Paint(false)));
+        return Ok(None);
+    }
+    eprint!("{}", tree::after(&before, &planned));
+    planned.notes.iter().for_each(|note| eprintln!("note: {note}"));
+    if !std::io::stdin().is_terminal() {
+        return Err(CliError::usage(
+            "cannot ask for confirmation without a terminal; use --yes to apply the change or \
+             --dry-run to preview it",
+        ));
+    }
+    eprint!("Apply these changes? [y/N] ");
+    let _ = std::io::stderr().flush();
+    let mut answer = String::new();
+    let _ = std::io::stdin().read_line(&mut answer);
+    Ok(matches!(answer.trim(), "y" | "Y" | "yes").then_some(change))
+}

@@ -1,0 +1,115 @@
+//! `quorate errant`: lists the transactions that a server has and the primary lacks, with their origin, time
+//! and tables.
+
+use serde_json::json;
+
+use super::{ask, client};
+use crate::{
+    cli::{
+        CliError, Printer,
+        commands::topology,
+        connect::Session,
+        json,
+        show::{or_dash, style::Paint, table, time},
+    },
+    model::address::Address,
+    proto::v1 as pb,
+};
+
+/// Prints the errant transactions of one server, or of every server in a cluster.
+pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result<(), CliError> {
+    let request = pb::GetClusterRequest { cluster: target.clone(), stale: session.stale };
+    let cluster = ask!(session, topology, get_cluster, request)?;
+    let named = named_members(&cluster, &target);
+    let is_named = !named.is_empty();
+    let members = if is_named { named } else { cluster.members.iter().collect() };
+    let mut results = Vec::new();
+    for member in members {
+        let ahead = member.live.as_ref().map(|live| live.gtid_ahead.clone());
+        let details = match ahead.as_deref() {
+            None => None,
+            // When listing a whole cluster, trust the last probe. A server that was named is always read
+            // again.
+            Some("") if !is_named => None,
+            Some(_) => {
+                let request = pb::ListErrantRequest { server: member.address.clone(), stale: session.stale };
+                Some(ask!(session, client, list_errant, request)?)
+            }
+        };
+        results.push((member, ahead, details));
+    }
+    out.print(
+        || {
+            let server_json =
+                |(member, ahead, details): &(&pb::Member, Option<String>, Option<pb::ListErrantResponse>)| {
+                    let errant =
+                        details.as_ref().map(|details| details.set.clone()).or_else(|| ahead.clone());
+                    let mut details = json::derive(&details.clone().unwrap_or_default());
+                    json!({
+                        "server": member.server, "address": member.address, "errant": errant,
+                        "transactions": details["transactions"].take(), "unread": details["unread"].take(),
+                    })
+                };
+            results.iter().map(server_json).collect::<Vec<_>>().into()
+        },
+        |paint| {
+            results
+                .iter()
+                .map(|(member, ahead, details)| text(member, ahead.as_deref(), details.as_ref(), paint))
+                .collect()
+        },
+    )
+}
+
+/// Returns the members that `target` names by address. The result is empty if it is the cluster's alias or id.
+fn named_members<'a>(cluster: &'a pb::Cluster, target: &str) -> Vec<&'a pb::Member> {
+    if target == cluster.alias || target == cluster.cluster {
+        return Vec::new();
+    }
+    let is_named = |member: &&pb::Member| {
+        let Ok(address) = member.address.parse::<Address>() else { return false };
+        Address::parse_with_port(target, address.port)
+            .is_ok_and(|named| named == address || named.is_short_for(&address))
+    };
+    cluster.members.iter().filter(is_named).collect()
+}
+
+fn text(
+    member: &pb::Member,
+    ahead: Option<&str>,
+    details: Option<&pb::ListErrantResponse>,
+    paint: Paint,
+) -> String {
+    let name = &member.address;
+    let Some(details) = details.filter(|details| !details.set.is_empty()) else {
+        return match ahead {
+            None => format!("{name}: unknown, the server is not responding\n"),
+            Some(_) => format!("{name}: no errant transactions\n"),
+        };
+    };
+    let mut text = format!("{name}: {}\n", paint.bad(&details.set));
+    if !details.unread.is_empty() {
+        text.push_str(&format!("  its binlogs could not be read: {}\n", details.unread));
+    }
+    if details.transactions.is_empty() {
+        return text;
+    }
+    let row = |errant: &pb::list_errant_response::Transaction| {
+        let origin = if errant.written_on.is_empty() {
+            format!("server_id {}", errant.server_id)
+        } else {
+            errant.written_on.clone()
+        };
+        let connection = if errant.connection == 0 { String::new() } else { errant.connection.to_string() };
+        vec![
+            format!("  {}", errant.gtid),
+            time(errant.time_unix_ms),
+            origin,
+            or_dash(&connection).to_owned(),
+            or_dash(&errant.tables.join(", ")).to_owned(),
+            errant.statement.clone(),
+        ]
+    };
+    let rows: Vec<Vec<String>> = details.transactions.iter().map(row).collect();
+    text + &table(&["  GTID", "WRITTEN (UTC)", "ON", "CONNECTION", "TABLES", "STATEMENT"], &rows)
+}

@@ -1,0 +1,57 @@
+//! `quorate status`: the nodes, clusters, problems and cooldowns on one screen.
+
+use serde_json::{Value, json};
+
+use super::{ask, nodes, settings, topology};
+use crate::{
+    cli::{
+        Printer,
+        connect::Session,
+        error::{CliError, EXIT_NO_LEADER},
+        json, show,
+    },
+    proto::v1 as pb,
+};
+
+/// Prints the status of one cluster or of all. Without a leader it prints what the node knows, and then fails with exit code 4.
+pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) -> Result<(), CliError> {
+    let group = ask!(session, nodes::nodes, status, pb::StatusRequest { stale: session.stale })?;
+    if !group.initialised || !group.wiped.is_empty() {
+        let message = show::group::status(&group, show::style::Paint(false));
+        let reason = if group.wiped.is_empty() { "NOT_INITIALISED" } else { "NOT_A_MEMBER" };
+        return Err(CliError::new(EXIT_NO_LEADER, reason, message.trim_end()));
+    }
+    let no_leader = nodes::leaderless(&group).filter(|_| !session.stale);
+    let stale = session.stale || no_leader.is_some();
+    let lists_servers = cluster.is_some();
+    let clusters = match cluster {
+        Some(cluster) => {
+            vec![ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?]
+        }
+        None => ask!(session, topology, list_clusters, pb::ListClustersRequest { whole: true, stale })?.whole,
+    };
+    let settings = ask!(session, settings::operations, get_settings, pb::GetSettingsRequest { stale })?;
+    let status = show::status::Status {
+        group: &group,
+        clusters: &clusters,
+        settings: &settings,
+        stale,
+        lists_servers,
+    };
+    out.print(|| as_json(&status), |paint| show::status::text(&status, paint))?;
+    no_leader.map_or(Ok(()), |message| Err(CliError::new(EXIT_NO_LEADER, "NO_LEADER", message)))
+}
+
+fn as_json(status: &show::status::Status<'_>) -> Value {
+    let cluster = |cluster: &pb::Cluster| {
+        let mut value = json::cluster(cluster);
+        value["automatic_recovery"] = show::status::recovery_mode(cluster, status.settings).into();
+        value
+    };
+    json!({
+        "group": json::derive(status.group),
+        "clusters": status.clusters.iter().map(cluster).collect::<Value>(),
+        "recoveries": status.settings.recoveries.as_ref().map(json::derive),
+        "stale": status.stale,
+    })
+}

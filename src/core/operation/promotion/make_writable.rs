@@ -1,0 +1,282 @@
+//! The stages `Commit`, `Writable` and `Verify`: from the point of no return to a primary that accepts
+//! writes.
+//!
+//! A step that fails here is retried a few times. After that the candidate is made read-only again. If that
+//! is confirmed and nothing was written to it, `TakeBack` moves the recovery back before its point of no
+//! return. A switchover is then rolled back. A failover tries another candidate or, if there is none, retries
+//! this one for as long as the old primary stays down and `drain_max_ms` allows.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    core::{
+        operation::promotion::{Context, Effect, Machine, Purpose, Stage, stages::QUICK_MS},
+        replicated::{
+            Change,
+            command::TAKE_BACK_LEVEL,
+            recovery::{Ending, Phase},
+        },
+        step::{Action, StepEnd},
+    },
+    model::server::ServerId,
+    mutant::{Mutant, is_injected},
+};
+
+/// Attempts per step before the candidate is made read-only again.
+const TRIES: u32 = 5;
+/// Delay between attempts.
+const AGAIN_MS: u64 = 50;
+/// Delay before the promotion of the only candidate is started again.
+const ANEW_MS: u64 = 1_000;
+/// Interval between fences of an unreachable old primary while these stages last.
+const FENCE_AGAIN_MS: u64 = 250;
+/// Timeout for detaching the candidate, which includes deleting its relay log.
+const DETACH_MS: u64 = QUICK_MS + 5_000;
+/// How long running statements may delay making the candidate read-only again.
+const CLOSE_LOCK_WAIT_S: u64 = 1;
+
+/// The state of the `Commit` stage and of `Writable` and `Verify`, which share its retries.
+#[derive(Debug, Clone, Default)]
+pub(super) struct CommitState {
+    /// The intent to promote is in the log, so the recovery is past its point of no return.
+    pub(super) intent_committed: bool,
+    /// The candidate is detached from the old primary.
+    detached: bool,
+    /// The number of failed attempts at the current step.
+    pub(super) failed_attempts: u32,
+    /// When to retry the current step.
+    retry_at_ms: Option<u64>,
+    /// When to fence the old primary again, if no fence has succeeded.
+    refence_at_ms: u64,
+    /// Why the candidate is being made read-only again. Set until `TakeBack` is committed.
+    pub(super) take_back_reason: Option<String>,
+    /// Clients have committed on the candidate, so it can no longer be replaced.
+    clients_have_written: bool,
+    /// Candidates whose promotion was taken back. They may be detached, so a rollback must point them back.
+    pub(super) taken_back: BTreeSet<ServerId>,
+}
+
+impl CommitState {
+    /// Returns the initial state for a recovery that has reached `phase` in the log.
+    pub(super) fn new(phase: Phase) -> Self {
+        Self { intent_committed: matches!(phase, Phase::Intent | Phase::Published), ..Self::default() }
+    }
+}
+
+impl Machine {
+    // ---- Commit: record the intent and detach the candidate, in parallel.
+
+    pub(super) fn start_commit(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        self.enter(Stage::Commit, context.now_ms);
+        self.commit.failed_attempts = 0;
+        self.commit.refence_at_ms = context.now_ms + FENCE_AGAIN_MS;
+        self.touched.insert(self.decided().candidate.server);
+        let mut effects = Vec::new();
+        if !self.commit.intent_committed {
+            effects.push(Effect::Propose(Change::RecordIntent { recovery: self.recovery.id }));
+        }
+        effects.push(self.detach_step());
+        effects
+    }
+
+    fn detach_step(&mut self) -> Effect {
+        let decision = self.decided();
+        let action = Action::Detach { channel: decision.channel.clone(), until: decision.must_hold.clone() };
+        self.run(Purpose::Detach, decision.candidate, action, DETACH_MS)
+    }
+
+    pub(super) fn detach_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+        if self.stage != Stage::Commit {
+            return Vec::new();
+        }
+        if end.is_done() {
+            self.commit.detached = true;
+            self.repoint.old_channel_removed = end.facts().is_some_and(|facts| facts.channels.is_empty());
+            return self.maybe_promote(context);
+        }
+        self.failed_try(format!("the candidate could not be detached from the old primary: {end}"), context)
+    }
+
+    pub(super) fn maybe_promote(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        if self.stage != Stage::Commit || !self.commit.intent_committed || !self.commit.detached {
+            return Vec::new();
+        }
+        self.enter(Stage::Writable, context.now_ms);
+        self.commit.failed_attempts = 0;
+        vec![self.writable_step()]
+    }
+
+    fn writable_step(&mut self) -> Effect {
+        let candidate = self.decided().candidate;
+        let must_hold = self.decided().must_hold;
+        self.run(Purpose::Writable, candidate, Action::MakeWritable { must_hold }, QUICK_MS)
+    }
+
+    pub(super) fn writable_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+        if !end.is_done() {
+            return self.failed_try(format!("the candidate could not be made writable: {end}"), context);
+        }
+        if !self.policy.verify_by_write {
+            return self.start_publish(context);
+        }
+        self.enter(Stage::Verify, context.now_ms);
+        self.commit.failed_attempts = 0;
+        vec![self.verify_step()]
+    }
+
+    fn verify_step(&mut self) -> Effect {
+        let candidate = self.decided().candidate;
+        let action =
+            Action::VerifyWrite { recovery: self.recovery.id.to_string(), epoch: self.recovery.epoch + 1 };
+        self.run(Purpose::Verify, candidate, action, QUICK_MS)
+    }
+
+    pub(super) fn verify_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+        let must_hold = self.decided().must_hold;
+        let lost =
+            end.facts().map(|facts| must_hold.subtract(&facts.executed)).filter(|lost| !lost.is_empty());
+        if let Some(lost) = lost {
+            let why = format!(
+                "the candidate was made writable, but has lost {lost} since it applied its relay log"
+            );
+            return self.finish(Ending::Failed, why, context);
+        }
+        if end.is_done()
+            || (self.commit.failed_attempts + 1 >= TRIES && is_injected(Mutant::PublishedUnverified))
+        {
+            return self.start_publish(context);
+        }
+        let why = format!("the candidate was made writable, but the test write failed: {end}");
+        self.failed_try(why, context)
+    }
+
+    fn start_publish(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        self.enter(Stage::Publish, context.now_ms);
+        let mut effects = vec![Effect::Propose(Change::Publish { recovery: self.recovery.id })];
+        if is_injected(Mutant::RepointedBeforePublished) {
+            effects.extend(self.start_repoint(context));
+        }
+        effects
+    }
+
+    // ---- Failures after the point of no return.
+
+    /// Fences the old primary again, if that is due. No pending fence covers it until the new primary is
+    /// published. If it came back before then, a restarted acker could acknowledge writes that would be lost
+    /// (P6).
+    pub(super) fn fence_again(&mut self, context: &Context<'_>) -> Option<Effect> {
+        let must_be_lossless = self.recovery.semi_sync.is_some() && !self.is_switchover();
+        let is_fenced_or_pending =
+            self.fences.are_under_way() || self.fence_results.values().any(StepEnd::is_done);
+        (must_be_lossless && !is_fenced_or_pending && context.now_ms >= self.commit.refence_at_ms).then(
+            || {
+                self.commit.refence_at_ms = context.now_ms + FENCE_AGAIN_MS;
+                self.fence_everywhere(context)
+            },
+        )
+    }
+
+    /// Handles a failed attempt: schedules a retry, makes the candidate read-only again or fails the
+    /// recovery.
+    fn failed_try(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
+        self.commit.failed_attempts += 1;
+        // If a node does not understand `TakeBack` yet, this recovery fails and the next one promotes another
+        // replica.
+        let may_take_back =
+            !self.commit.clients_have_written && context.state.feature_level >= TAKE_BACK_LEVEL;
+        if self.commit.failed_attempts < TRIES && !(may_take_back && self.pause_is_over(context)) {
+            self.commit.retry_at_ms = Some(context.now_ms + AGAIN_MS);
+            // An acker may have stopped meanwhile. The test write then waits for an acknowledgement and
+            // blocks later steps on the candidate, so point the ackers at it again.
+            return if self.commit.failed_attempts == 1 { self.point_ackers(context) } else { Vec::new() };
+        }
+        if !may_take_back {
+            return self.finish(Ending::Failed, why, context);
+        }
+        self.commit.take_back_reason = Some(why);
+        self.commit.failed_attempts = 0;
+        vec![self.close_step()]
+    }
+
+    fn close_step(&mut self) -> Effect {
+        let action = Action::MakeReadOnly { lock_wait_s: CLOSE_LOCK_WAIT_S };
+        self.run(Purpose::Close, self.decided().candidate, action, QUICK_MS)
+    }
+
+    /// Retries the current step if its retry is due.
+    pub(super) fn try_again(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        if self.commit.retry_at_ms.take_if(|at| context.now_ms >= *at).is_none() {
+            return Vec::new();
+        }
+        match self.stage {
+            _ if self.commit.take_back_reason.is_some() => vec![self.close_step()],
+            Stage::Commit => vec![self.detach_step()],
+            Stage::Writable => vec![self.writable_step()],
+            Stage::Verify => vec![self.verify_step()],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Handles the attempt to make the candidate read-only again after a failed promotion.
+    ///
+    /// If clients have already committed on it, a rollback would lose their writes, so the promotion is
+    /// retried. If read-only cannot be confirmed, the recovery fails, and the first node that reaches the
+    /// candidate fences it.
+    pub(super) fn close_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+        let Some(why) = self.commit.take_back_reason.take() else { return Vec::new() };
+        let Some(facts) = end.facts() else {
+            self.commit.failed_attempts += 1;
+            if self.commit.failed_attempts < TRIES {
+                self.commit.take_back_reason = Some(why);
+                self.commit.retry_at_ms = Some(context.now_ms + AGAIN_MS);
+                return Vec::new();
+            }
+            return self.finish(
+                Ending::Failed,
+                format!("{why}; making it read-only again also failed: {end}"),
+                context,
+            );
+        };
+        let written = facts.executed.subtract(&self.decided().must_hold);
+        if !written.is_empty() {
+            self.commit.clients_have_written = true;
+            if self.stage == Stage::Commit {
+                self.back_to(Stage::Commit, context.now_ms);
+                return vec![self.detach_step()];
+            }
+            self.back_to(Stage::Writable, context.now_ms);
+            return vec![self.writable_step()];
+        }
+        self.commit.take_back_reason = Some(why.clone());
+        vec![Effect::Propose(Change::TakeBack { recovery: self.recovery.id, why })]
+    }
+
+    /// Handles the commit of `TakeBack`, after which the recovery is before its point of no return again.
+    pub(super) fn taken_back(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        let Some(why) = self.commit.take_back_reason.take() else { return Vec::new() };
+        (self.commit.intent_committed, self.commit.detached) = (false, false);
+        self.recovery.phase = Phase::Decided;
+        self.back_to(Stage::Drain, context.now_ms);
+        let candidate = self.decided().candidate;
+        self.commit.taken_back.insert(candidate.server.clone());
+        if self.is_switchover() {
+            return self.start_undo(format!("{}: {why}", candidate.address), context);
+        }
+        let waited = context.now_ms.saturating_sub(self.decided_ms);
+        match self.propose_next(why.clone(), context) {
+            Some(next) => vec![next],
+            None if waited >= self.policy.drain_max_ms => self.start_undo(
+                format!(
+                    "{} could not be promoted within {waited} ms, and there is no other candidate: {why}",
+                    candidate.address
+                ),
+                context,
+            ),
+            // The delay gives the nodes time to report an old primary that has come back.
+            None => {
+                self.drain.retry_at_ms = Some(context.now_ms + ANEW_MS);
+                Vec::new()
+            }
+        }
+    }
+}

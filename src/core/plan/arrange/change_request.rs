@@ -1,0 +1,161 @@
+//! Turns an operator's request into the operation that carries it out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Ask, Fleet, Plan, Want, acks, acks::enough, detach, move_request, notes, plan, server_request};
+use crate::{
+    core::{
+        refusal::Refusal,
+        replicated::{Operation, State, command::StartOperation},
+        structure::Cluster,
+    },
+    model::{
+        facts::ServerFacts,
+        server::{ClusterId, ServerId},
+    },
+};
+
+/// An operator's request, with server names resolved to IDs.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Wish {
+    /// Moves replicas.
+    Edges(Ask),
+    /// Runs a command on one server.
+    Tend(ServerId, Want),
+    /// Detaches servers from their sources.
+    Detach(Vec<ServerId>),
+    /// Sets how many acknowledgements a commit waits for.
+    SemiSync(u32),
+}
+
+/// The facts read from a cluster's servers to plan one request. Reading waits for unresponsive servers, so
+/// the cluster may change meanwhile.
+#[derive(Debug, Clone)]
+pub struct Reading {
+    pub cluster: ClusterId,
+    /// The primary epoch before the servers were read.
+    epoch: u64,
+    /// The structure generation before the servers were read.
+    generation: u64,
+    /// The log time before the servers were read. The facts may predate an operation that ended later.
+    pub since_ms: u64,
+    /// The facts of the servers that responded.
+    pub facts: BTreeMap<ServerId, ServerFacts>,
+}
+
+impl Reading {
+    /// Starts a reading. Call this before any server is read.
+    pub fn begin(cluster: &Cluster) -> Self {
+        let Cluster { id, epoch, generation, .. } = cluster;
+        Self {
+            cluster: id.clone(),
+            epoch: *epoch,
+            generation: *generation,
+            since_ms: u64::MAX,
+            facts: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the cluster's operations that ended while the servers were being read.
+    pub fn overtaken_by<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Operation> {
+        let ended_since =
+            |operation: &&Operation| operation.ended_ms.is_some_and(|at_ms| at_ms > self.since_ms);
+        state.operations.values().filter(|operation| operation.cluster == self.cluster).filter(ended_since)
+    }
+
+    fn fleet<'a>(&'a self, state: &'a State) -> Result<Fleet<'a>, Refusal> {
+        let cluster = state.find_cluster(&self.cluster.0)?;
+        if cluster.epoch != self.epoch {
+            return Err(Refusal::Outdated {
+                what: "primary epoch".into(),
+                then: self.epoch,
+                now: cluster.epoch,
+            });
+        }
+        let mut topology = Fleet::new(cluster, &self.facts).by(state);
+        topology.in_work.extend(self.overtaken_by(state).flat_map(Operation::holds));
+        // If the record changed during the reading, it may be newer than the facts.
+        Ok(if cluster.generation == self.generation { topology.as_they_say() } else { topology })
+    }
+}
+
+/// Plans the request, and returns the operation with its warnings. The operation has no stages if nothing
+/// needs to change.
+pub fn start(
+    state: &State,
+    reading: &Reading,
+    request: &Wish,
+) -> Result<(StartOperation, Vec<String>), Refusal> {
+    let topology = reading.fleet(state)?;
+    let drained = match request {
+        Wish::Edges(Ask::Drain { servers }) => servers.as_slice(),
+        _ => &[],
+    };
+    if topology.cluster.primary.as_ref().is_some_and(|primary| drained.contains(primary)) {
+        // The primary itself cannot be drained. The client asks anyway, to learn before its switchover whether enough ackers stay.
+        enough::check(state, &topology, &mut Plan::default(), drained)?;
+    }
+    let (mut plan, description) = planned(state, &topology, request)?;
+    match request {
+        Wish::SemiSync(acks) => enough::check_raise(state, &topology, &mut plan, *acks)?,
+        _ => enough::check(state, &topology, &mut plan, drained)?,
+    }
+    if let Wish::Edges(Ask::Return { servers }) = request {
+        enough::restore(state, &topology, &mut plan, servers);
+    }
+    let drained: BTreeSet<ServerId> = drained.iter().cloned().collect();
+    let notes = notes::of(&topology, &plan);
+    Ok((StartOperation { drained, ..plan.into_operation(topology.cluster, description) }, notes))
+}
+
+fn planned(state: &State, topology: &Fleet<'_>, request: &Wish) -> Result<(Plan, String), Refusal> {
+    Ok(match request {
+        Wish::Edges(moves) => {
+            let (edges, description) = move_request::edges(state, topology, moves)?;
+            (plan(topology, &edges)?, description)
+        }
+        Wish::Tend(server, want) => server_request::plan(state, topology, server, want)?,
+        Wish::Detach(servers) => {
+            (detach::plan(topology, servers)?, format!("detach {}", move_request::names(topology, servers)))
+        }
+        Wish::SemiSync(0) => (acks::plan(topology, 0)?, "switch semi-sync off".to_owned()),
+        Wish::SemiSync(acks) => {
+            (acks::plan(topology, *acks)?, format!("semi-sync with {acks} acknowledgements"))
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::samples::{self, id},
+        model::server::Flavor,
+    };
+
+    /// Servers 2 to 4 reported the primary as their source; then `meanwhile` changes the record. Returns the
+    /// number of planned stages.
+    fn wished(meanwhile: fn(&mut Cluster)) -> Result<usize, Refusal> {
+        let mut cluster = samples::cluster(Flavor::MySql, 4);
+        let facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
+        let reading = Reading { facts, ..Reading::begin(&cluster) };
+        meanwhile(&mut cluster);
+        let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+        let request = Wish::Edges(Ask::Below { servers: vec![id(3)], target: id(2) });
+        Ok(start(&state, &reading, &request)?.0.stages.len())
+    }
+
+    #[test]
+    fn facts_older_than_a_change_of_the_record_do_not_override_it() {
+        fn moved(cluster: &mut Cluster) {
+            cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
+        }
+        assert_eq!(wished(moved), Ok(1), "the record is stale: the server was moved back manually");
+        let since = wished(|cluster| {
+            moved(cluster);
+            cluster.generation += 1;
+        });
+        assert_eq!(since, Ok(0), "the server was moved during the reading");
+        assert!(matches!(wished(|cluster| cluster.epoch += 1), Err(Refusal::Outdated { .. })));
+    }
+}

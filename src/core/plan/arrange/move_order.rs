@@ -1,0 +1,103 @@
+//! Orders the moves from the current topology to the requested one: which server moves in which stage, and
+//! what its source is at each point.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+};
+
+use super::{Edges, topology::Fleet};
+use crate::model::{facts::Channel, server::ServerId};
+
+/// The order in which the moves of one request run.
+pub struct Way<'a> {
+    /// The topology before the first move.
+    pub fleet: &'a Fleet<'a>,
+    /// The final source of each moved server.
+    moves: BTreeMap<&'a ServerId, &'a ServerId>,
+    stages: BTreeMap<&'a ServerId, usize>,
+    /// Servers through which the servers of the first stage may replicate while that stage runs.
+    pub passed: BTreeSet<&'a ServerId>,
+}
+
+impl<'a> Way<'a> {
+    /// Assigns each move to a stage. A server moves after all servers that are upstream of it in the
+    /// requested topology. It may instead move together with them in the first stage, if no order of those
+    /// moves can create a replication loop.
+    pub fn new(fleet: &'a Fleet<'a>, requested: &'a Edges) -> Self {
+        let moves = requested.iter().filter(|(server, to)| fleet.source_of(server) != Some(to)).collect();
+        let mut order = Self { fleet, moves, stages: BTreeMap::new(), passed: BTreeSet::new() };
+        let mut by_depth: Vec<_> =
+            order.moves.keys().map(|server| (order.above(server).count(), *server)).collect();
+        by_depth.retain(|(depth, _)| *depth < fleet.len());
+        by_depth.sort_unstable();
+        let flows = by_depth.len() > 1 && order.all_flows();
+        for (_, server) in by_depth {
+            let after = order.above(server).find_map(|source| order.stage_of(source));
+            let stage = match after {
+                Some(0) if flows && order.joins_the_first(server) => 0,
+                after => after.map_or(0, |stage| stage + 1),
+            };
+            order.stages.insert(server, stage);
+        }
+        order
+    }
+
+    /// Returns whether every replica replicates by GTID without a delay. Then each new source receives
+    /// transactions even before its own move, and no move depends on another server's coordinates.
+    fn all_flows(&self) -> bool {
+        let flows = |channel: &Channel| channel.by_gtid && channel.replicates() && channel.delay_s == 0;
+        let mut entries = self.fleet.cluster.members.keys().filter_map(|server| self.fleet.seat(server).ok());
+        entries.all(|entry| {
+            self.fleet.cluster.primary.as_ref() == Some(&entry.member.server)
+                || entry.receives().is_some_and(flows)
+        })
+    }
+
+    /// Returns whether the server can move in the first stage: no path of current and first-stage edges leads
+    /// from its new source back to it. An acker never can, because the replica that replaces it may have to
+    /// arrive first.
+    fn joins_the_first(&mut self, server: &'a ServerId) -> bool {
+        if self.fleet.acknowledges(server)
+            && self.fleet.source_of(server) == self.fleet.cluster.primary.as_ref()
+        {
+            return false;
+        }
+        let (mut reached, mut next) = (BTreeSet::new(), vec![self.moves[server]]);
+        while let Some(at) = next.pop() {
+            if at == server {
+                return false;
+            }
+            if reached.insert(at) {
+                next.extend(self.fleet.source_of(at));
+                next.extend(self.moves.get(at).filter(|_| self.stage_of(at) == Some(0)).copied());
+            }
+        }
+        self.passed.extend(reached);
+        true
+    }
+
+    /// Returns the servers upstream of `server` in the requested topology, nearest first. In a loop, stops
+    /// after as many servers as the cluster has.
+    pub fn above(&self, server: &ServerId) -> impl Iterator<Item = &'a ServerId> {
+        let final_source =
+            |server: &ServerId| self.moves.get(server).copied().or_else(|| self.fleet.source_of(server));
+        iter::successors(final_source(server), move |source| final_source(source)).take(self.fleet.len())
+    }
+
+    /// Returns the stage in which the server moves, or `None` if it does not move or would be in or
+    /// downstream of a loop.
+    pub fn stage_of(&self, server: &ServerId) -> Option<usize> {
+        self.stages.get(server).copied()
+    }
+
+    /// Returns the source that `other` has throughout the move of `server`, or `None` if both move in the
+    /// same stage.
+    pub fn source_meanwhile(&self, other: &ServerId, server: &ServerId) -> Option<&'a ServerId> {
+        match self.stage_of(other).zip(self.stage_of(server)) {
+            Some((other_stage, stage)) if other_stage < stage => self.moves.get(other).copied(),
+            Some((other_stage, stage)) if other_stage == stage => None,
+            _ => self.fleet.source_of(other),
+        }
+    }
+}

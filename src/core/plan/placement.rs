@@ -1,0 +1,289 @@
+//! Finds servers that are not in their recorded role: a server that is writable in addition to the primary,
+//! and a replica that a change of the primary left behind. Each gets a standing order (a pending fence and
+//! rejoin task) that corrects this.
+
+use crate::{
+    core::{
+        replicated::{Change, Course, Deed, State},
+        structure::{Cluster, Member, MemberState, Target, rejoin_tasks::Cause},
+    },
+    model::{
+        facts::{Receiver, ServerFacts},
+        policy::OnWritableReplica,
+        server::{ClusterId, ServerId},
+    },
+};
+
+/// How long a server without a source must have been writable alongside the primary before it is made
+/// read-only, in milliseconds. Until then an operator may be in the middle of promoting it.
+pub const DETACHED_FOR_MS: u64 = 2_000;
+
+/// A server that is writable and is not the primary.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Beside {
+    pub cluster: ClusterId,
+    /// The primary epoch in which the server was found.
+    pub epoch: u64,
+    /// The recorded primary.
+    pub primary: Target,
+    /// Whether the server reports no running receiver.
+    pub detached: bool,
+}
+
+/// Returns whether the server is writable and should be made read-only. Returns `None` if it is the primary,
+/// the primary is unknown, or policy only reports writable replicas. Downtime and maintenance make no
+/// exception: operators use them to announce a reboot, after which a server's configuration may leave it
+/// writable.
+pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<Beside> {
+    let cluster = state.cluster_of(server).filter(|cluster| cluster.slot.is_none())?;
+    let primary = cluster.primary_member().filter(|primary| primary.server != *server)?;
+    // A server that is back at its address after another one ran there stays `Changed` until an operator
+    // confirms it, and could take writes meanwhile.
+    let is_managed = |state: &MemberState| matches!(state, MemberState::Normal | MemberState::Changed { .. });
+    let member = cluster.members.get(server).filter(|member| is_managed(&member.state))?;
+    let detached = facts.channels.iter().all(|channel| channel.receiver == Receiver::Stopped);
+    // A replica that is out of service is not repointed in a change of the primary, and is not listed as left
+    // behind.
+    let was_placed_by_operator =
+        |replica: &Member| replica.state == MemberState::Normal && !were_left(state, server, &replica.server);
+    let is_exempt = state.policy_of(&cluster.id).on_writable_replica == OnWritableReplica::Tell
+        // Group Replication and Galera decide themselves which members are writable.
+        || facts.alliance.is_some()
+        // A server that has replicas and no source was promoted by an operator, so the two primaries are only
+        // reported. That is not assumed of a server whose identity is in doubt.
+        || detached && member.state == MemberState::Normal && cluster.replicas_of(server).any(was_placed_by_operator);
+    let needs_fence = facts.writable() && member.identity.matches(&facts.identity) && !is_exempt;
+    (needs_fence && state.order_of(server).is_none()).then(|| Beside {
+        cluster: cluster.id.clone(),
+        epoch: cluster.epoch,
+        primary: primary.target(),
+        detached,
+    })
+}
+
+/// Returns whether a switchover left behind both its `old` primary and this replica of it, so that no
+/// operator arranged them this way.
+fn were_left(state: &State, old: &ServerId, replica: &ServerId) -> bool {
+    let last = state.recoveries.values().rev().find(|recovery| recovery.old_primary.server == *old);
+    last.is_some_and(|last| {
+        [old, replica].iter().all(|server| last.left_behind.iter().any(|(left, _)| left == *server))
+    })
+}
+
+/// Returns whether an operation moved or detached the server at or after log index `since`.
+fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
+    let done = state.operations.range(since..).filter(|(_, operation)| operation.course == Course::Done);
+    let mut jobs = done.flat_map(|(_, operation)| operation.stages.iter().flatten());
+    jobs.any(|job| job.server == *server && !matches!(job.deed, Deed::Tend { .. }))
+}
+
+impl Beside {
+    /// Returns the order that fences the server, if the primary is writable too. The primary must have been
+    /// read *after* the server: an operator who changes roles manually makes the old primary read-only before
+    /// making the new one writable.
+    pub fn order(&self, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
+        let both = primary.writable() && self.primary.identity.matches(&primary.identity);
+        both.then(|| Change::IssueOrder {
+            cluster: self.cluster.clone(),
+            epoch: self.epoch,
+            server: server.clone(),
+            cause: Cause::Writable,
+            why: format!(
+                "it is writable although {} is the primary; it will be made read-only and compared \
+                 with the primary",
+                self.primary.address
+            ),
+        })
+    }
+}
+
+/// Returns rejoin orders for the replicas that the last change of the primary left behind, and whose recorded
+/// source is still the old primary.
+pub fn left_behind(state: &State) -> Vec<Change> {
+    let of_last = |cluster: &Cluster, epoch: u64| cluster.slot.is_none() && epoch + 1 == cluster.epoch;
+    let mut orders = Vec::new();
+    for recovery in state.recoveries.values().filter(|r| !r.left_behind.is_empty()) {
+        let cluster = state.clusters.get(&recovery.cluster).filter(|c| of_last(c, recovery.epoch));
+        let Some(cluster) = cluster.filter(|cluster| state.policy_of(&cluster.id).rejoin) else { continue };
+        for (server, why) in &recovery.left_behind {
+            let Some(member) = cluster.members.get(server) else { continue };
+            let is_ours = member.state == MemberState::Normal
+                && member.channels <= 1
+                && cluster.primary.as_ref() != Some(server)
+                && member.source.as_ref().is_none_or(|source| *source == recovery.old_primary.server);
+            if is_ours
+                && !was_moved(state, server, recovery.id)
+                && state.order_of(server).is_none()
+                && state.left_behind_by(&cluster.id, cluster.epoch, server).is_some()
+            {
+                orders.push(Change::IssueOrder {
+                    cluster: cluster.id.clone(),
+                    epoch: cluster.epoch,
+                    server: server.clone(),
+                    cause: Cause::LeftBehind,
+                    why: format!(
+                        "left behind ({why}); it will be repointed to the primary as soon as possible"
+                    ),
+                });
+            }
+        }
+    }
+    orders
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::{
+            replicated::{Command, Ending, Outcome, Phase, Recovery},
+            samples,
+            structure::{Pause, rejoin_tasks::StandingOrder},
+        },
+        model::{policy::Policy, server::Flavor},
+    };
+
+    /// Returns a healthy cluster `c` of three servers whose primary is server 1.
+    fn state() -> State {
+        let cluster = samples::cluster(Flavor::MySql, 3);
+        State { clusters: [(cluster.id.clone(), cluster)].into(), feature_level: 2, ..State::default() }
+    }
+
+    /// Returns the facts of server 3 after a reboot: replicating, but writable.
+    fn rebooted() -> ServerFacts {
+        let facts = samples::facts(Flavor::MySql, 3);
+        ServerFacts { read_only: false, super_read_only: Some(false), ..facts }
+    }
+
+    fn apply(state: &mut State, index: u64, change: Change) -> Outcome {
+        let command =
+            Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
+        state.apply(index, &command)
+    }
+
+    #[test]
+    fn a_writable_replica_gets_a_fence_order() {
+        let mut state = state();
+        let found = beside(&state, &samples::id(3), &rebooted()).expect("a writable replica is found");
+        assert!(!found.detached);
+        let primary = samples::facts(Flavor::MySql, 1);
+        let order = found.order(&samples::id(3), &primary).expect("both take writes");
+        assert!(matches!(apply(&mut state, 9, order.clone()), Outcome::Done { id: 9, .. }));
+        let issued = &state.orders[&9];
+        assert_eq!(
+            (issued.cause, issued.stage.clone()),
+            (Cause::Writable, crate::core::structure::rejoin_tasks::OrderStage::Waiting)
+        );
+        assert_eq!(beside(&state, &samples::id(3), &rebooted()), None, "an order already exists");
+        assert!(matches!(apply(&mut state, 10, order), Outcome::Done { id: 9, .. }), "one order per server");
+        // The old primary was made read-only first, so an operator is changing roles.
+        let closed = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
+        assert_eq!(found.order(&samples::id(3), &closed), None);
+    }
+
+    #[test]
+    fn a_source_whose_identity_is_in_doubt_is_no_second_primary() {
+        let mut state = state();
+        cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = Some(samples::id(3));
+        let mut facts = rebooted();
+        facts.channels[0].receiver = Receiver::Stopped;
+        assert_eq!(beside(&state, &samples::id(3), &facts), None);
+        cluster(&mut state).members.get_mut(&samples::id(3)).unwrap().state =
+            MemberState::Changed { what: String::new() };
+        assert!(beside(&state, &samples::id(3), &facts).is_some());
+    }
+
+    #[test]
+    fn only_the_listed_exceptions_prevent_a_fence() {
+        let pause = || Pause { by: "anna".into(), why: "reboot".into(), until_ms: u64::MAX };
+        let id = samples::id(3);
+        type Case = (&'static str, fn(&mut State, &mut ServerFacts));
+        let cases: [Case; 5] = [
+            ("read-only", |_, facts| facts.read_only = true),
+            ("the primary", |state, _| cluster(state).primary = Some(samples::id(3))),
+            ("no known primary", |state, _| cluster(state).primary = None),
+            ("a recovery runs", |state, _| cluster(state).slot = Some(7)),
+            ("policy only reports", |state, _| state.policy.on_writable_replica = OnWritableReplica::Tell),
+        ];
+        for (name, change) in cases {
+            let (mut state, mut facts) = (state(), rebooted());
+            change(&mut state, &mut facts);
+            assert_eq!(beside(&state, &id, &facts), None, "{name}");
+        }
+        let mut rebooting = state();
+        rebooting.downtimes.insert(id.clone(), pause());
+        rebooting.maintenance.insert(ClusterId("c".into()), pause());
+        assert!(beside(&rebooting, &id, &rebooted()).is_some(), "downtime and maintenance make no exception");
+        // Another server had run at its address. The original is back, but not confirmed yet.
+        let mut changed = state();
+        let what = "bound to a, now b".to_owned();
+        cluster(&mut changed).members.get_mut(&id).unwrap().state = MemberState::Changed { what };
+        let found = beside(&changed, &id, &rebooted()).expect("an unconfirmed server is fenced too");
+        let order = found.order(&id, &samples::facts(Flavor::MySql, 1)).expect("both take writes");
+        assert!(matches!(apply(&mut changed, 9, order), Outcome::Done { id: 9, .. }));
+        // A detached server that has a replica was promoted by an operator.
+        let (mut state, mut facts) = (state(), rebooted());
+        facts.channels.clear();
+        assert!(beside(&state, &id, &facts).expect("a replica that was detached").detached);
+        cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = Some(id.clone());
+        assert_eq!(beside(&state, &id, &facts), None);
+    }
+
+    fn cluster(state: &mut State) -> &mut Cluster {
+        state.clusters.values_mut().next().expect("one")
+    }
+
+    /// Server 1 was replaced by server 2; server 3 was locked.
+    fn replaced() -> State {
+        let mut state = state();
+        let recovery = Recovery {
+            id: 5,
+            phase: Phase::Ended,
+            ending: Some(Ending::Succeeded),
+            left_behind: vec![(samples::id(3), "locked".into())],
+            ..samples::recovery(Flavor::MySql)
+        };
+        state.recoveries.insert(5, recovery);
+        let cluster = cluster(&mut state);
+        (cluster.primary, cluster.epoch) = (Some(samples::id(2)), 2);
+        state
+    }
+
+    #[test]
+    fn a_replica_that_was_left_behind_gets_an_order_until_it_follows() {
+        let mut state = replaced();
+        let [order] = &left_behind(&state)[..] else { panic!("one order") };
+        apply(&mut state, 9, order.clone());
+        let issued: &StandingOrder = &state.orders[&9];
+        assert_eq!((issued.cause, issued.recovery), (Cause::LeftBehind, 5));
+        assert_eq!(left_behind(&state), [], "it has its order");
+        for (index, stage) in [(10, "fenced"), (11, "rejoining"), (12, "rejoined")]
+            .map(|(i, stage)| (i, format!(r#"{{"stage":"{stage}"}}"#)))
+        {
+            let stage = serde_json::from_str(&stage).unwrap();
+            assert_eq!(state.recoveries[&5].left_behind.len(), 1, "the record names it until then");
+            apply(&mut state, index, Change::AdvanceOrder { order: 9, stage });
+        }
+        assert!(state.orders.is_empty() && state.recoveries[&5].left_behind.is_empty());
+        let member = &cluster(&mut state).members[&samples::id(3)];
+        assert_eq!((&member.source, &member.state), (&Some(samples::id(2)), &MemberState::Normal));
+    }
+
+    #[test]
+    fn an_old_primary_that_was_left_behind_with_its_replica_is_fenced() {
+        let (mut state, facts) = (replaced(), samples::facts(Flavor::MySql, 1));
+        cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = None;
+        assert_eq!(beside(&state, &samples::id(1), &facts), None);
+        state.recoveries.get_mut(&5).unwrap().left_behind.push((samples::id(1), "down".into()));
+        assert!(beside(&state, &samples::id(1), &facts).is_some());
+    }
+
+    #[test]
+    fn a_replica_is_not_repointed_after_a_manual_move_or_against_policy() {
+        let mut state = replaced();
+        cluster(&mut state).members.get_mut(&samples::id(3)).unwrap().source = Some(samples::id(2));
+        assert_eq!(left_behind(&state), [], "it has another source by now");
+        let state = State { policy: Policy { rejoin: false, ..Policy::default() }, ..replaced() };
+        assert_eq!(left_behind(&state), [], "policy leaves it to operators");
+    }
+}

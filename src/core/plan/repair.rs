@@ -1,0 +1,101 @@
+//! Plans automatic repairs of a running primary: too few or too many ackers, or an unexpected `read_only`.
+//! Plans nothing if the decision is better left to an operator.
+
+use super::arrange::{
+    Fleet,
+    acks::enough::{Connected, acknowledge, is_dependable},
+};
+use crate::{
+    core::{
+        analysis::{Code, repairable},
+        replicated::{Deed, Job, Operation, State},
+        step::Chore,
+        structure::Member,
+    },
+    model::{facts::ServerFacts, policy::Ackers},
+};
+
+/// Returns the jobs that repair the problem, which run in parallel, and a description of the repair.
+pub fn plan(state: &State, topology: &Fleet<'_>, code: Code) -> Option<(Vec<Job>, String)> {
+    let (primary, facts) = topology.cluster.primary_member().zip(topology.primary())?;
+    let name = &primary.address;
+    let (jobs, description) = match code {
+        Code::LockedSemiSyncPrimary | Code::PrimaryWithTooFewAckers => {
+            let description =
+                format!("commits on {name} lack acknowledgements: enable semi-sync on more replicas");
+            (more_ackers(state, topology, facts), description)
+        }
+        Code::PrimaryWithTooManyAckers => {
+            let description = format!(
+                "{name} has more semi-sync replicas than its commits wait for: disable semi-sync on \
+                 the surplus"
+            );
+            (fewer_ackers(state, topology, facts), description)
+        }
+        Code::ReadOnlyPrimary => {
+            let description =
+                format!("{name} is read-only although no operator requested that: make it writable");
+            (opened(state, topology, primary, facts), description)
+        }
+        _ => return None,
+    };
+    (!jobs.is_empty()).then_some((jobs, description))
+}
+
+/// Returns the jobs that switch on as many replicas as are missing. The primary keeps counting a frozen
+/// acker, so the replicas' own facts are counted as well.
+fn more_ackers(state: &State, topology: &Fleet<'_>, facts: &ServerFacts) -> Vec<Job> {
+    let semi = &facts.semi_sync;
+    let (Some(acks), Some(clients)) = (semi.source_wait_for, semi.source_clients) else { return Vec::new() };
+    let Connected { acknowledging, silent } = Connected::of(state, topology);
+    let missing = (acks as usize).saturating_sub(acknowledging.len().min(clients as usize));
+    let spare = silent.into_iter().filter(|replica| replica.member.channels <= 1);
+    spare.take(missing).map(|replica| acknowledge(replica, true)).collect()
+}
+
+/// Returns the jobs that switch the least preferred ackers off.
+fn fewer_ackers(state: &State, topology: &Fleet<'_>, facts: &ServerFacts) -> Vec<Job> {
+    let policy = state.policy_of(&topology.cluster.id).semi_sync_ackers;
+    let (Some(acks), Ackers::Exact) = (facts.semi_sync.source_wait_for, policy) else { return Vec::new() };
+    let all = Connected::of(state, topology).acknowledging;
+    let Some((kept, surplus)) = all.split_at_checked(acks as usize) else { return Vec::new() };
+    // An operation that has just switched an acker on may be about to take another away.
+    let is_safe =
+        kept.iter().all(|replica| is_dependable(state, topology, replica)) && topology.in_work.is_empty();
+    surplus
+        .iter()
+        .filter(|replica| is_safe && replica.member.channels <= 1)
+        .map(|replica| acknowledge(replica, false))
+        .collect()
+}
+
+/// Returns the job that makes the primary writable. Returns none if an operator made it read-only, or if
+/// another member is unreachable, is writable, or has transactions that the primary wrote and then lost.
+fn opened(state: &State, topology: &Fleet<'_>, primary: &Member, facts: &ServerFacts) -> Vec<Job> {
+    let others = || topology.cluster.members.keys().filter(|server| **server != primary.server);
+    let is_no_obstacle = |server| {
+        let other = topology.seat(server).ok().and_then(|replica| replica.facts);
+        other.is_some_and(|other| {
+            let of_primary = other.in_hand().written_by(&primary.identity);
+            !other.writable() && facts.executed.contains(&of_primary)
+        })
+    };
+    let is_allowed = repairable::opens(state.policy_of(&topology.cluster.id))
+        && state.order_of(&primary.server).is_none()
+        && !was_closed_by_people(state, primary)
+        && others().all(is_no_obstacle);
+    let command = Chore::ReadOnly { on: false };
+    let job = Job { server: primary.server.clone(), deed: Deed::Tend { chore: command, back: None } };
+    if is_allowed { vec![job] } else { Vec::new() }
+}
+
+/// Returns whether the last `quorate read-only` command for the primary was `on`.
+fn was_closed_by_people(state: &State, primary: &Member) -> bool {
+    let switched = |operation: &Operation| {
+        operation.stages.iter().flatten().find_map(|job| match &job.deed {
+            Deed::Tend { chore: Chore::ReadOnly { on }, .. } if job.server == primary.server => Some(*on),
+            _ => None,
+        })
+    };
+    state.operations.values().rev().find_map(switched) == Some(true)
+}

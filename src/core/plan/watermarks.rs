@@ -1,0 +1,93 @@
+//! GTID watermarks: the transactions that the voters have seen on each server. Comparing them with a server's
+//! current facts shows whether it has lost any (P6).
+//!
+//! An acker acknowledges what it has *received*, but after a power failure it keeps only what it has
+//! *synced*. A restarted acker is therefore trusted again only after a voter has seen it, since that restart,
+//! with everything that the primary had executed. That includes whatever it acknowledged before the restart.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    model::{
+        facts::{ServerFacts, is_same_start},
+        gtid::GtidSet,
+        server::ServerId,
+    },
+    mutant::{Mutant, is_injected},
+};
+
+/// The watermark of one server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remembered {
+    /// All transactions that the server was seen to have.
+    pub held: GtidSet,
+    /// The start times (Unix seconds, from its facts) of the server's boots during which it was seen caught
+    /// up with the primary.
+    pub caught_up: BTreeSet<u64>,
+}
+
+/// The watermark of each server.
+pub type Marks = BTreeMap<ServerId, Remembered>;
+
+/// Merges another voter's watermarks, so that the observations of any voter count.
+pub fn raise(watermarks: &mut Marks, others: Marks) {
+    for (server, other) in others {
+        match watermarks.get_mut(&server) {
+            Some(watermark) => {
+                watermark.held.merge(&other.held);
+                watermark.caught_up.extend(other.caught_up);
+            }
+            None => drop(watermarks.insert(server, other)),
+        }
+    }
+}
+
+/// Returns the transactions in the server's watermark that it no longer has, or `None` if it has them all.
+/// `implied` contains transactions that it received although its facts do not list them, such as those before
+/// a MariaDB replica's received position.
+pub fn shrunk(watermark: Option<&Remembered>, now: &ServerFacts, implied: &GtidSet) -> Option<GtidSet> {
+    let mut has = now.in_hand();
+    has.merge(implied);
+    let held = &watermark?.held;
+    (!has.contains(held) && !is_injected(Mutant::ShrunkSetAccepted)).then(|| held.subtract(&has))
+}
+
+/// Returns why a read-only old primary must not be made writable again: it lacks some of its own transactions
+/// in `must_hold`. It lost them in a power failure (without `sync_binlog=1`), and would reuse their GTIDs for
+/// other transactions.
+///
+/// A server whose `read_only` is off is not checked. Either it is reusing them already, or an operator made
+/// it writable, or commits are waiting on it and appear in its set only once they finish (MySQL's
+/// `offline_mode` keeps out both clients and acknowledgements).
+pub fn unfit_to_open(now: &ServerFacts, must_hold: &GtidSet) -> Option<String> {
+    let lost = now.executed.lost_of_its_own(&now.identity, must_hold);
+    let is_fit = !now.read_only || lost.is_empty();
+    (!is_fit && !is_injected(Mutant::ShortenedPrimaryOpened)).then(|| {
+        format!(
+            "it has lost transactions that it committed (missing: {lost}), and would reuse their \
+             GTIDs. Promote another server (quorate failover --waive verdict), or accept the loss and \
+             make it writable manually (SET GLOBAL read_only=OFF)"
+        )
+    })
+}
+
+/// Returns why an acker may have lost transactions that it acknowledged, or `None` if it cannot have. See
+/// [`shrunk`] for `implied`.
+pub fn doubt(watermark: Option<&Remembered>, now: &ServerFacts, implied: &GtidSet) -> Option<String> {
+    if let Some(shrunk) = shrunk(watermark, now, implied) {
+        return Some(format!("it has lost transactions that it had before ({shrunk})"));
+    }
+    let since_start = watermark.zip(now.started_at_s).is_some_and(|(watermark, started)| {
+        watermark.caught_up.iter().any(|caught_up| is_same_start(*caught_up, started))
+    });
+    (!since_start && !is_injected(Mutant::RestartedAckerTrusted)).then(|| {
+        "it has not been seen caught up with the primary since it was started, so it may have lost \
+         transactions that it received earlier"
+            .into()
+    })
+}

@@ -1,0 +1,49 @@
+//! Creates a node's tasks from its ports and connects them to each other. The daemon and the simulation both
+//! start nodes here.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+
+use super::{
+    context::Tools,
+    discovery::Discovery,
+    fencer::Fencer,
+    isolation,
+    leader::{self, LeaderHandle},
+    observer::{self, ObserverHandle},
+    peer::Answers,
+    ports::Ports,
+    reporter,
+};
+
+/// Capacity of the channel from the observer to the reporter.
+const SIGHTINGS: usize = 1_024;
+
+/// Handles to a node's running tasks. The simulation can stop the tasks through [`super::ports::Host::task`].
+#[derive(Clone)]
+pub struct Actors {
+    /// The context that all tasks share.
+    pub tools: Tools,
+    /// The task that probes servers and forms verdicts.
+    pub observer: ObserverHandle,
+    /// The task that starts and executes recoveries while this node is the leader.
+    pub leader: LeaderHandle,
+    /// The crawler that finds servers which are not on record yet.
+    pub discovery: Arc<Discovery>,
+    /// The handler of requests from other nodes.
+    pub answers: Answers,
+}
+
+/// Starts all tasks of a node.
+pub fn start(ports: Ports) -> Actors {
+    let context = Tools::new(ports.clone());
+    let discovery = Arc::new(Discovery::new(ports));
+    let (event_sender, event_receiver) = mpsc::channel(SIGHTINGS);
+    let observer = observer::observe(context.clone(), event_sender);
+    let leader = leader::lead(context.clone(), observer.clone(), discovery.clone());
+    reporter::report(context.clone(), leader.clone(), Fencer::new(context.clone()), event_receiver);
+    isolation::watch(context.clone(), observer.clone());
+    let answers = Answers { tools: context.clone(), observer: observer.clone(), leader: leader.clone() };
+    Actors { tools: context, observer, leader, discovery, answers }
+}

@@ -1,0 +1,388 @@
+//! The node's implementation of the API backend: reads, submissions, discovery, plans and group membership
+//! changes.
+
+mod binding;
+mod checking;
+mod discovering;
+mod membership;
+mod planning;
+mod problems;
+mod starting;
+mod warnings;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::{StreamExt, stream::BoxStream};
+use tokio::sync::watch;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Interceptor;
+
+use crate::{
+    api::backend::{
+        Backend, Backup, Checked, DiscoverWish, Discovered, Failure, Found, GroupChange, GroupTrouble,
+        GroupView, LeaderChannel, LiveServer, NodeRole, NodeView, PlanView, ProblemView, Program, RoleChange,
+        Stamped, StateHash, UNKNOWN_AGE,
+    },
+    core::{
+        agreement::DatedVerdict,
+        refusal::Refusal,
+        replicated::{Change, Outcome, State, state::FEATURE_LEVEL},
+        structure::Cluster,
+    },
+    daemon::{
+        context::Tools,
+        discovery::Discovery,
+        driver::proxies::Hold,
+        group::SubmitError,
+        leader::LeaderHandle,
+        observer::{ObserverHandle, Views},
+    },
+    model::{
+        address::Address,
+        binlog_transaction::Written,
+        facts::ServerFacts,
+        gtid::GtidSet,
+        server::{ClusterId, ServerId},
+    },
+    proto::{
+        node::v1::{HelloRequest, HelloResponse, peer_client::PeerClient},
+        v1 as pb,
+    },
+    raft::{InitError, PeerStatus, ProposeError, Raft, ReadError},
+};
+
+/// How long to wait for the members' current facts. A member that responds later is left out of the plan.
+const READ: Duration = Duration::from_secs(3);
+
+/// Timeout for asking another node for its version.
+const HELLO: Duration = Duration::from_millis(300);
+/// Time within which a leader with a quorum can confirm its leadership, even just after an election.
+const CONFIRMED: Duration = Duration::from_millis(700);
+/// Interval between two attempts to confirm the leader.
+const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
+
+/// The [`Backend`] of a real node.
+pub struct NodeBackend {
+    /// This node's Raft instance, used for membership, status, backups and the connection to the leader.
+    pub raft: Raft,
+    /// The context shared by the node's tasks.
+    pub tools: Tools,
+    /// The observer's most recently published snapshots.
+    pub views: Views,
+    pub observer: ObserverHandle,
+    /// Handle to this node's leader task.
+    pub leader: LeaderHandle,
+    pub discovery: Arc<Discovery>,
+    /// The current leader's id.
+    pub leads: watch::Receiver<Option<u64>>,
+}
+
+impl NodeBackend {
+    fn cluster(&self, id: &ClusterId) -> Result<Cluster, Failure> {
+        let found = self.raft.read(|state| state.clusters.get(id).cloned());
+        found.ok_or_else(|| {
+            Failure::Refused(Refusal::Unknown { what: "cluster".into(), name: id.0.clone(), near: vec![] })
+        })
+    }
+
+    /// Returns the leader if a quorum confirms it now. Without that check, a partitioned node would report
+    /// its last leader forever.
+    async fn confirmed_leader(&self) -> Option<u64> {
+        let raft = &self.raft;
+        if raft.membership().nodes.is_empty() {
+            return None;
+        }
+        let confirmed = async {
+            while raft.read_barrier().await.is_err() {
+                tokio::time::sleep(CONFIRM_AGAIN).await;
+            }
+        };
+        tokio::time::timeout(CONFIRMED, confirmed).await.ok()?;
+        raft.leadership().borrow().leader
+    }
+
+    /// Returns the version, feature level and state hash of each of `nodes` that responds in time.
+    async fn programs(&self, nodes: impl Iterator<Item = u64>) -> BTreeMap<u64, Program> {
+        let raft = &self.raft;
+        let query = async |node: u64| {
+            if node == raft.node_id() {
+                let version = env!("CARGO_PKG_VERSION").to_owned();
+                let state = raft.comparable_state_hash().await.map(|(index, hash)| StateHash { index, hash });
+                return Some((node, Program { version, feature_level: FEATURE_LEVEL, state }));
+            }
+            let mut peer = PeerClient::new(raft.peer_channel(node).ok()?);
+            let request = HelloRequest { with_state: true, ..HelloRequest::default() };
+            let hello = tokio::time::timeout(HELLO, peer.hello(request)).await.ok()?.ok()?.into_inner();
+            let HelloResponse { version, feature_level, state_hash: hash, state_index: index, .. } = hello;
+            let state = (!hash.is_empty()).then_some(StateHash { index, hash });
+            Some((node, Program { version, feature_level, state }))
+        };
+        futures::future::join_all(nodes.map(query)).await.into_iter().flatten().collect()
+    }
+}
+
+#[tonic::async_trait]
+impl Backend for NodeBackend {
+    fn node_id(&self) -> u64 {
+        self.raft.node_id()
+    }
+
+    fn look(&self, reader: &mut dyn FnMut(&State)) {
+        self.raft.read(|state| reader(state));
+    }
+
+    fn log_now_ms(&self) -> Option<u64> {
+        let term = self.raft.leadership().borrow().term;
+        self.tools.group.log_now_ms(term)
+    }
+
+    fn applied(&self) -> watch::Receiver<u64> {
+        self.raft.applied()
+    }
+
+    fn leader(&self) -> watch::Receiver<Option<u64>> {
+        self.leads.clone()
+    }
+
+    fn leader_channel(&self) -> Option<LeaderChannel> {
+        let raft = &self.raft;
+        let leader = raft.leadership().borrow().leader.filter(|l| *l != raft.node_id())?;
+        let (channel, stamp) = raft.peer_parts(leader).ok()?;
+        // Each call carries this node's identity, which the leader's gate checks.
+        let stamped = Stamped(Arc::new(move |request| stamp.clone().call(request)));
+        Some(LeaderChannel::new(channel, stamped))
+    }
+
+    async fn barrier(&self) -> Result<(), Failure> {
+        let raft = &self.raft;
+        let leadership = *raft.leadership().borrow();
+        if !leadership.is_leader {
+            return Err(Failure::NotLeader { leader: leadership.leader });
+        }
+        match raft.read_barrier().await {
+            Ok(_) => Ok(()),
+            Err(ReadError::NoLeader | ReadError::LeaderUnreachable { .. }) => {
+                Err(Failure::NotLeader { leader: raft.leadership().borrow().leader })
+            }
+            Err(_) => Err(Failure::NoQuorum),
+        }
+    }
+
+    async fn submit(
+        &self,
+        change: Change,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<(u64, Outcome), Failure> {
+        match &change {
+            Change::ConfirmMember { cluster, server } => self.bind_anew(cluster, server, by).await?,
+            Change::ForgetCluster { cluster } => self.take_marks_off(cluster).await,
+            _ => {}
+        }
+        let submitted = self.tools.group.submit(change, by, request_id.map(str::to_owned)).await;
+        submitted.map_err(not_submitted)
+    }
+
+    fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer> {
+        let Some(snapshot) = self.views.of(cluster) else { return BTreeMap::new() };
+        let now = self.tools.now_ms();
+        let live = |o: &crate::core::analysis::observation::Observation| LiveServer {
+            facts: o.facts.as_deref().cloned().zip(o.answered_ms.map(|at| now.saturating_sub(at))),
+            last_attempt: o.last_attempt.clone().map(|(at, end)| (end, now.saturating_sub(at))),
+        };
+        snapshot.seen.observations.iter().map(|(server, o)| (server.clone(), live(o))).collect()
+    }
+
+    async fn trail(
+        &self,
+        address: &Address,
+        executed: GtidSet,
+        wanted: GtidSet,
+    ) -> Result<Vec<Written>, String> {
+        self.tools.ports.servers.trail(address, executed, wanted).await
+    }
+
+    async fn binlog_position(&self, address: &Address) -> Option<String> {
+        let servers = &self.tools.ports.servers;
+        // MySQL 8.2 renamed the statement; MariaDB and older versions of MySQL know only the old name.
+        let row = match servers.query(address, "SHOW BINARY LOG STATUS").await {
+            Ok(row) => row,
+            Err(_) => servers.query(address, "SHOW MASTER STATUS").await.ok()?,
+        };
+        Some(format!("{}:{}", row.first()?.as_ref()?, row.get(1)?.as_ref()?))
+    }
+
+    fn watch_holds(&self, clusters: Vec<String>) -> BoxStream<'static, pb::Hold> {
+        let message = |(ticket, hold): (u64, Hold)| pb::Hold {
+            cluster: hold.cluster.0,
+            recovery: hold.recovery,
+            expires_in_ms: hold.expires_in_ms,
+            ticket,
+        };
+        ReceiverStream::new(self.tools.proxies.subscribe(clusters)).map(message).boxed()
+    }
+
+    fn confirm_hold(&self, ticket: u64) {
+        self.tools.proxies.confirm(ticket);
+    }
+
+    async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
+        let readings = self.observer.ask_all(&self.tools, cluster, READ).await;
+        readings.into_iter().map(|(server, facts)| (server, Arc::unwrap_or_clone(facts))).collect()
+    }
+
+    fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
+        self.problems_here(cluster)
+    }
+
+    async fn problems_elsewhere(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
+        self.problems_there(cluster).await
+    }
+
+    async fn members_elsewhere(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
+        self.members_there(cluster).await
+    }
+
+    async fn dated_verdicts(&self, cluster: &ClusterId) -> Vec<DatedVerdict> {
+        let raft = &self.raft;
+        if raft.leadership().borrow().is_leader {
+            return self.leader.evidence(cluster).await;
+        }
+        raft.read(|state| {
+            let of_cluster = state.verdicts.get(cluster).into_iter().flat_map(BTreeMap::values);
+            of_cluster.map(|v| DatedVerdict { verdict: v.clone(), age_ms: UNKNOWN_AGE }).collect()
+        })
+    }
+
+    async fn discover(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
+        self.discover_now(request).await
+    }
+
+    async fn check(
+        &self,
+        cluster: &ClusterId,
+        server: Option<&ServerId>,
+        own: bool,
+    ) -> Result<Checked, Failure> {
+        self.check_now(cluster, server, own).await
+    }
+
+    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<Found> {
+        self.warnings(cluster, server).await
+    }
+
+    async fn plan(&self, request: &RoleChange) -> Result<PlanView, Failure> {
+        self.plan_now(request).await
+    }
+
+    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
+        self.start_now(request, by, request_id).await
+    }
+
+    async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure> {
+        let raft = &self.raft;
+        // Check this before contacting other nodes, so that a second init is reported as such even if some of
+        // them are down.
+        if !raft.membership().nodes.is_empty() {
+            return Err(init_failure(InitError::AlreadyInitialised { node: raft.node_id() }));
+        }
+        let mut members = BTreeMap::new();
+        for (id, address) in nodes {
+            let info = match id == raft.node_id() {
+                true => raft.own_info(),
+                false => raft.identify(id, &address.to_string()).await.map_err(init_failure)?.info,
+            };
+            members.insert(id, crate::raft::NodeInfo { node_addr: address.to_string(), ..info });
+        }
+        raft.init(members).await.map_err(init_failure)?;
+        self.await_feature_level().await;
+        Ok(self.group().await)
+    }
+
+    async fn group(&self) -> GroupView {
+        let raft = &self.raft;
+        let me = raft.node_id();
+        let members = raft.membership().nodes;
+        let (versions, leader) =
+            tokio::join!(self.programs(members.keys().copied()), self.confirmed_leader());
+        let status = raft.status();
+        let nodes = status
+            .membership
+            .nodes
+            .iter()
+            .map(|(id, info)| {
+                let peer = status.peers.get(id).cloned().unwrap_or_default();
+                let voter = status.membership.voters.contains(id);
+                let applied = if *id == me { status.applied } else { peer.matched };
+                NodeView {
+                    id: *id,
+                    address: info.node_addr.clone(),
+                    client_address: info.client_addr.clone(),
+                    role: role(*id, voter, &peer, leader, me),
+                    voter,
+                    applied,
+                    incarnation: info.incarnation.clone(),
+                    program: versions.get(id).cloned(),
+                    datacenter: info.datacenter.clone().unwrap_or_default(),
+                    heard_ms: peer.answered.map(|age| age.as_millis() as u64),
+                }
+            })
+            .collect::<Vec<_>>();
+        GroupView {
+            group: raft.group().to_owned(),
+            node: me,
+            leader,
+            term: status.leadership.term,
+            log_index: status.last_log.unwrap_or(0),
+            initialised: !nodes.is_empty(),
+            wiped: raft.wiped().map(ToString::to_string),
+            nodes,
+        }
+    }
+
+    async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure> {
+        self.change_group_audited(change, by).await
+    }
+
+    async fn backup(&self) -> Result<Backup, Failure> {
+        self.barrier().await?;
+        let raft = &self.raft;
+        let index = *raft.applied().borrow();
+        let bytes = raft.backup().map_err(|error| Failure::Internal(error.to_string()))?;
+        let chunks: Vec<Result<Vec<u8>, Failure>> = bytes.chunks(64 * 1024).map(|c| Ok(c.to_vec())).collect();
+        Ok((index, futures::stream::iter(chunks).boxed()))
+    }
+}
+
+fn role(id: u64, voter: bool, peer: &PeerStatus, leader: Option<u64>, me: u64) -> NodeRole {
+    if leader == Some(id) {
+        return NodeRole::Leader;
+    }
+    if id != me && peer.trouble.is_some() {
+        return NodeRole::Unreachable;
+    }
+    match (id == me || peer.answered.is_some(), voter) {
+        (false, _) => NodeRole::Unknown,
+        (true, true) => NodeRole::Follower,
+        (true, false) => NodeRole::Learner,
+    }
+}
+
+fn init_failure(error: InitError) -> Failure {
+    let kind = match &error {
+        InitError::AlreadyInitialised { .. } => GroupTrouble::AlreadyInitialised,
+        InitError::Unreachable { .. } => GroupTrouble::Unreachable,
+        InitError::OtherNode { .. } | InitError::NotThisNode { .. } => GroupTrouble::OtherNode,
+        InitError::Failed { .. } => GroupTrouble::Refused,
+    };
+    Failure::Group { trouble: kind, why: error.to_string() }
+}
+
+fn not_submitted(error: SubmitError) -> Failure {
+    match error {
+        SubmitError::NoLeader => Failure::NotLeader { leader: None },
+        SubmitError::Refused(ProposeError::NoQuorum) => Failure::NoQuorum,
+        SubmitError::Refused(other) => Failure::Refused(Refusal::Invalid(other.to_string())),
+        SubmitError::Unknown(what) => Failure::Unknown(what),
+    }
+}

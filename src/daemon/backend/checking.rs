@@ -1,0 +1,298 @@
+//! `quorate check`: tests the prerequisites of a failover now, from every node.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::NodeBackend;
+use crate::{
+    api::backend::{Checked, Failure, Found, ProblemView, ServerTrouble},
+    core::{
+        analysis::{
+            Code,
+            checks::{self, Check, grants},
+            members::server::{Presence, Server},
+            observation::AttemptEnd,
+            problem::View,
+        },
+        plan::watermarks,
+        publish,
+        replicated::State,
+        structure::{Cluster, Member},
+    },
+    daemon::{discovery, observer::Seen},
+    model::server::{ClusterId, ServerId},
+    proto::v1::{CheckRequest, topology_client::TopologyClient},
+};
+
+/// Timeout for checking one server. The request to another node gets one second more.
+const WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait for this node to apply what the leader has committed.
+const CATCH_UP: Duration = Duration::from_secs(1);
+/// How long a check waits for the first inventory of a server.
+const INVENTORY_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// Disk sync time, in microseconds, above which the disk is reported as slow. Every commit of the group waits
+/// for a sync.
+const SYNC_MAX_US: u64 = 20_000;
+
+impl NodeBackend {
+    pub(super) async fn check_now(
+        &self,
+        id: &ClusterId,
+        server: Option<&ServerId>,
+        own: bool,
+    ) -> Result<Checked, Failure> {
+        // An empty id checks only the nodes' configuration files.
+        let cluster = if id.0.is_empty() { None } else { Some(self.cluster(id)?) };
+        let is_selected = |member: &&Member| server.is_none_or(|server| *server == member.server);
+        let selected: Vec<&Member> =
+            cluster.iter().flat_map(|cluster| cluster.members.values()).filter(is_selected).collect();
+        let target = server.map_or_else(|| id.0.clone(), |server| server.0.clone());
+        let others = async {
+            match own {
+                true => Vec::new(),
+                false => self.ask_others(&target).await,
+            }
+        };
+        let local = async {
+            let mut findings = match &cluster {
+                Some(cluster) => self.find(cluster, &selected).await,
+                None => Vec::new(),
+            };
+            findings.extend(self.undefined_hooks().await);
+            findings
+        };
+        let (local, others) = tokio::join!(local, others);
+        let me = self.raft.node_id();
+        let mut nodes = vec![me];
+        let mut findings = local;
+        for (node, response) in others {
+            match response {
+                Ok(found) => {
+                    nodes.push(node);
+                    found.into_iter().for_each(|found| add(&mut findings, found));
+                }
+                Err(why) => add(
+                    &mut findings,
+                    of_node(
+                        me,
+                        Check::Ports,
+                        format!("node {node} does not respond: {why}"),
+                        "start the node, or make its node port reachable from the other nodes".into(),
+                    ),
+                ),
+            }
+        }
+        nodes.sort_unstable();
+        let servers: Vec<String> = selected.iter().map(|member| member.address.to_string()).collect();
+        let position =
+            |found: &Found| servers.iter().position(|server| *server == found.server).unwrap_or(usize::MAX);
+        findings.sort_by_key(position);
+        Ok(Checked { findings, servers, nodes })
+    }
+
+    /// Runs the checks from this node.
+    async fn find(&self, cluster: &Cluster, selected: &[&Member]) -> Vec<Found> {
+        let me = self.raft.node_id();
+        let inspected =
+            join_all(selected.iter().map(|member| self.tools.ports.servers.inspect(&member.address))).await;
+        let mut seen = self.observe_with_settings(cluster, selected).await;
+        for (member, inspected) in selected.iter().zip(&inspected) {
+            if let (Ok(Some(access)), Some(seen)) = (inspected, seen.observations.get_mut(&member.server)) {
+                seen.access = Some(access.clone());
+            }
+        }
+        let mut findings = self.raft.read(|state| {
+            let view = View {
+                cluster,
+                observations: &seen.observations,
+                policy: state.policy_of(&cluster.id),
+                downtimes: &state.downtimes,
+                orders: &state.orders,
+                now_ms: seen.now_ms,
+                urgent_round_done_ms: None,
+                recoveries_running: cluster.slot.is_some(),
+                moving: &seen.moving,
+            };
+            let of_server = |member: &&Member| {
+                let server = Server::of(&view, None, member);
+                let address = member.address.to_string();
+                let unreached = unreached(&server).map(|what| {
+                    let mend = "start the server, or make its port reachable from this node".to_owned();
+                    checks::Finding { check: Check::Ports, what, mend }
+                });
+                let watermark = seen.sets.marks.get(&member.server);
+                let unconfirmed = checks::unconfirmed(&server, |facts| {
+                    watermarks::shrunk(watermark, facts, &facts.executed).map(|lost| lost.to_string())
+                });
+                let found = unreached.into_iter().chain(unconfirmed).chain(checks::of_server(&server));
+                found
+                    .map(move |found| Found {
+                        check: found.check.name().to_owned(),
+                        server: address.clone(),
+                        text: found.what,
+                        mend: found.mend,
+                        nodes: [me].into(),
+                    })
+                    .collect::<Vec<_>>()
+            };
+            selected.iter().flat_map(of_server).collect::<Vec<_>>()
+        });
+        if !findings.is_empty() {
+            // Refresh the inventory, so that `quorate problems` reports these findings too.
+            self.observer.inventory(selected.iter().map(|member| member.server.clone()).collect()).await;
+        }
+        findings.extend(self.disk());
+        findings
+    }
+
+    /// Returns this node's observations. Just after a discovery it first waits for the servers' settings, which only an inventory reads.
+    async fn observe_with_settings(&self, cluster: &Cluster, selected: &[&Member]) -> Seen {
+        let deadline = Instant::now() + INVENTORY_TIMEOUT;
+        loop {
+            let snapshot = self.observer.look(cluster.id.clone()).await.unwrap_or_default();
+            let is_pending = |member: &&Member| {
+                let Some(observation) = snapshot.observations.get(&member.server) else { return true };
+                let has_settings = observation.facts.as_ref().is_some_and(|facts| facts.durability.is_some());
+                let has_failed =
+                    observation.last_attempt.as_ref().is_some_and(|(_, end)| *end != AttemptEnd::Answered);
+                !has_settings && !has_failed && !member.is_binlog_server()
+            };
+            if !selected.iter().any(is_pending) || Instant::now() >= deadline {
+                return snapshot;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Refuses to adopt servers that lack a grant which a failover needs. Such a cluster would look healthy
+    /// although no replica could be promoted, and at this point one GRANT statement fixes it.
+    pub(super) async fn check_grants(&self, found: &discovery::Found) -> Result<(), Failure> {
+        let is_known =
+            |state: &State| found.members.iter().any(|member| state.member_at(&member.address).is_some());
+        if self.raft.read(is_known) {
+            // For a cluster that is already on record, a missing grant is reported as a problem instead.
+            return Ok(());
+        }
+        let servers = &self.tools.ports.servers;
+        let inspected = join_all(found.members.iter().map(|member| servers.inspect(&member.address))).await;
+        // Groups the servers by the statement that fixes them.
+        let mut lacking: BTreeMap<String, (String, Vec<String>)> = BTreeMap::new();
+        for (member, inspected) in found.members.iter().zip(inspected) {
+            let Ok(Some(access)) = inspected else { continue };
+            for (what, fix) in grants::missing(&access) {
+                lacking.entry(fix).or_insert((what, Vec::new())).1.push(member.address.to_string());
+            }
+        }
+        let Some((_, (_, servers))) = lacking.first_key_value() else { return Ok(()) };
+        let address = servers[0].parse().unwrap_or_else(|_| found.members[0].address.clone());
+        let descriptions =
+            lacking.iter().map(|(fix, (what, servers))| format!("{what} on {}: {fix}", servers.join(", ")));
+        let why = format!(
+            "a failover would fail for lack of privileges. {}. Run this on the primary, from where \
+             it replicates to the others, then discover again",
+            descriptions.collect::<Vec<_>>().join("; ")
+        );
+        Err(Failure::Server { trouble: ServerTrouble::LoginFailed, address, why })
+    }
+
+    /// Returns findings for the commands, webhooks and stores that the policy names but this node's
+    /// configuration file does not define.
+    async fn undefined_hooks(&self) -> Vec<Found> {
+        // A follower may not have applied a policy that was set a moment ago.
+        let _ = tokio::time::timeout(CATCH_UP, self.raft.read_barrier()).await;
+        let mut required = self.raft.read(publish::required);
+        required.retain(|(destination, _)| !self.tools.ports.host.defines(destination));
+        let finding = |(destination, entry)| Found {
+            check: "hooks".to_owned(),
+            server: String::new(),
+            text: format!("{entry} names {destination}, which the node's configuration file does not define"),
+            mend: format!(
+                "add {destination} to the file and send the node SIGHUP, or remove it from {entry}"
+            ),
+            nodes: [self.raft.node_id()].into(),
+        };
+        required.into_iter().map(finding).collect()
+    }
+
+    /// Returns a finding if this node's disk is slow. Every commit waits for the disks of a quorum.
+    fn disk(&self) -> Option<Found> {
+        let stats = self.raft.sync_stats().filter(|stats| stats.last_us > SYNC_MAX_US)?;
+        let me = self.raft.node_id();
+        let what = format!(
+            "node {me}: the last disk sync took {} ms (slowest: {} ms)",
+            stats.last_us / 1_000,
+            stats.max_us / 1_000
+        );
+        Some(of_node(me, Check::Disks, what, "put the node's data_dir on a dedicated SSD".into()))
+    }
+
+    async fn ask_others(&self, target: &str) -> Vec<(u64, Result<Vec<Found>, String>)> {
+        let me = self.raft.node_id();
+        let nodes = self.raft.membership().nodes;
+        let query = async |node: u64| {
+            let response = async {
+                let channel = self.raft.peer_channel(node).map_err(|error| error.to_string())?;
+                let request = CheckRequest { target: target.to_owned(), own: true };
+                let response = TopologyClient::new(channel).check(request).await;
+                response.map_err(|status| match status.code() {
+                    tonic::Code::Unimplemented => {
+                        "the node runs an older release that does not support `check`".to_owned()
+                    }
+                    _ => status.message().to_owned(),
+                })
+            };
+            let response = tokio::time::timeout(WITHIN + Duration::from_secs(1), response).await;
+            let response = response.unwrap_or_else(|_| Err("the request timed out".into()));
+            let found = response.map(|response| {
+                let found = response.into_inner().findings.into_iter();
+                found
+                    .map(|f| Found {
+                        check: f.check,
+                        server: f.server,
+                        text: f.text,
+                        mend: f.mend,
+                        nodes: f.nodes.into_iter().collect(),
+                    })
+                    .collect::<Vec<_>>()
+            });
+            (node, found)
+        };
+        join_all(nodes.keys().copied().filter(|node| *node != me).map(query)).await
+    }
+}
+
+/// Returns the known problems that could make a recovery fail halfway.
+pub(super) fn in_the_way(problems: &[ProblemView]) -> impl Iterator<Item = String> {
+    let codes = [Code::MissingGrant, Code::ReplicationAccountRefused, Code::MovedByOthers];
+    problems.iter().filter(move |problem| codes.contains(&problem.code)).map(|problem| problem.text.clone())
+}
+
+/// Adds a finding, merging it with an equal finding from another node.
+fn add(findings: &mut Vec<Found>, found: Found) {
+    let same = findings.iter_mut().find(|known| {
+        (&known.check, &known.server, &known.mend) == (&found.check, &found.server, &found.mend)
+    });
+    match same {
+        Some(known) => known.nodes.extend(found.nodes),
+        None => findings.push(found),
+    }
+}
+
+fn of_node(node: u64, check: Check, text: String, mend: String) -> Found {
+    Found { check: check.name().to_owned(), server: String::new(), text, mend, nodes: [node].into() }
+}
+
+fn unreached(server: &Server<'_>) -> Option<String> {
+    match &server.presence {
+        Presence::Answers => None,
+        Presence::Away { how, .. } => Some(format!("the server does not respond: {how}")),
+        Presence::Full => Some("the server has reached its connection limit".to_owned()),
+        Presence::LoginFailed { why } => {
+            Some(format!("the server rejects the login of Quorate's account: {why}"))
+        }
+        Presence::Stranger { seen } => Some(format!("a different server responds at this address: {seen}")),
+        Presence::Unknown { why } => Some(why.clone()),
+    }
+}

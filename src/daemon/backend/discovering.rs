@@ -1,0 +1,256 @@
+//! Records the result of a discovery: adopts a new cluster, extends a known one, or takes one over from
+//! another group.
+
+use std::time::Duration;
+
+use super::NodeBackend;
+use crate::{
+    api::backend::{Backend, DiscoverWish, Discovered, Failure, ServerTrouble},
+    core::{
+        refusal::Refusal,
+        replicated::{Change, Outcome, State},
+    },
+    daemon::{
+        discovery::{DiscoverError, Found, Unfit},
+        leader::{left_to, ownership},
+    },
+    model::{
+        ownership::Claim,
+        server::{Alliance, ClusterId},
+    },
+    session::{self, SessionError},
+};
+
+/// How long a takeover waits for the group to get its id, in milliseconds.
+const NAMED_MS: u64 = 5_000;
+/// Number of attempts to change the ownership markers. One can fail merely because a stall of this node
+/// invalidated its permit.
+const MARK_TRIES: usize = 3;
+
+impl NodeBackend {
+    /// Crawls the topology and commits the result.
+    pub(super) async fn discover_now(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
+        let recorded_address =
+            |state: &State| state.member_called(&request.address).map(|(_, m)| m.address.clone());
+        let seed = self.tools.read(recorded_address).unwrap_or_else(|| request.address.clone());
+        let found = self.discovery.crawl_for(&seed, request.take_over).await.map_err(discover_failure)?;
+        self.check_grants(&found).await?;
+        self.commit_found(&request, found).await
+    }
+
+    /// Disables recoveries at once if the primary belongs to a replication group (Group Replication, Galera),
+    /// which elects its own primary. If this commit fails, the leader's reconciler disables them later.
+    async fn leave_to(&self, id: &ClusterId, group: Option<&Alliance>, by: &str) {
+        let primary = self.tools.read(|state| state.clusters.get(id)?.primary_member().cloned());
+        if let Some((group, primary)) = group.zip(primary) {
+            self.switch_off(id, left_to(group, &primary), by).await;
+        }
+    }
+
+    async fn switch_off(&self, id: &ClusterId, why: String, by: &str) {
+        let change = Change::SetRecoveries { cluster: Some(id.clone()), enabled: false, why };
+        if let Err(error) = self.tools.group.submit(change, by, None).await {
+            tracing::info!(cluster = %id, %error, "could not disable automatic recoveries for the cluster");
+        }
+    }
+
+    /// Takes the cluster over by changing its ownership markers. If that fails, both groups may consider the
+    /// cluster theirs, so this group disables its own recoveries.
+    async fn take_over(&self, id: &ClusterId, others: Vec<Claim>, by: &str) -> Result<(), String> {
+        let Err(why) = self.change_marks(id, &others).await else { return Ok(()) };
+        let why = format!(
+            "the ownership markers still name another group ({why}), so this group will not recover \
+             the cluster. Fix the cause, then run `quorate take-over` again"
+        );
+        if !others.is_empty() {
+            self.switch_off(id, why.clone(), by).await;
+        }
+        Err(why)
+    }
+
+    /// Replaces the other groups' ownership markers with this group's.
+    async fn change_marks(&self, id: &ClusterId, others: &[Claim]) -> Result<(), String> {
+        // A new group gets its id within a few seconds.
+        let since_ms = self.tools.now_ms();
+        while self.tools.read(|state| state.group_id.is_none()) && self.tools.now_ms() < since_ms + NAMED_MS {
+            self.tools.sleep(Duration::from_millis(100)).await;
+        }
+        let (primary, own) = self.tools.read(|state| {
+            let primary = state.clusters.get(id).and_then(|cluster| cluster.primary_member().cloned());
+            (primary, ownership::own_claim(state, id))
+        });
+        let primary = primary.ok_or("the cluster has no known primary")?;
+        let own = own.ok_or("some nodes of this group still run an older version")?;
+        let mut tries = 1..MARK_TRIES;
+        while let Err(why) = ownership::mark(&self.tools, &primary, Some(own.clone()), others.to_vec()).await
+        {
+            tries.next().ok_or(why)?;
+        }
+        self.observer.inventory(vec![primary.server]).await;
+        Ok(())
+    }
+
+    /// Adds discovered servers that are not on record to a known cluster. Returns a message that names them,
+    /// if there are any.
+    async fn take_in(
+        &self,
+        id: &ClusterId,
+        found: &Found,
+        request: &DiscoverWish,
+    ) -> Result<Option<String>, Failure> {
+        let cluster = self.cluster(id)?;
+        let members = self.raft.read(|state| found.new_to(state, &cluster));
+        if members.is_empty() {
+            return Ok(None);
+        }
+        let names: Vec<String> = members.iter().map(|member| member.address.to_string()).collect();
+        let why = format!("added to the cluster: {}", names.join(", "));
+        if request.dry_run {
+            return Ok(Some(format!("would be {why}")));
+        }
+        let change = Change::UpdateMembers {
+            cluster: cluster.id,
+            generation: cluster.generation,
+            members,
+            why: why.clone(),
+        };
+        Ok(Some(match self.submit(change, &request.by, None).await? {
+            (_, Outcome::Refused(refusal)) => {
+                format!("{} could not be added right now: {refusal}", names.join(", "))
+            }
+            _ => why,
+        }))
+    }
+
+    async fn commit_found(&self, request: &DiscoverWish, found: Found) -> Result<Discovered, Failure> {
+        let known = self.raft.read(|state| {
+            found.members.iter().find_map(|m| {
+                let by_address = state.member_at(&m.address).map(|(c, _)| c.id.clone());
+                by_address.or_else(|| state.cluster_of(&m.server).map(|c| c.id.clone()))
+            })
+        });
+        let mut warnings: Vec<String> =
+            found.unread.iter().map(|(address, why)| format!("{address} could not be read: {why}")).collect();
+        warnings.extend(found.remarks.iter().cloned());
+        warnings.extend(
+            found
+                .others
+                .iter()
+                .map(|o| format!("binlog client {o} is not a member; it is listed but not managed")),
+        );
+        if request.take_over && request.dry_run {
+            let others = found.claims.iter().map(|claim| format!("{} (group {})", claim.says, claim.group));
+            warnings.extend(
+                others.map(|other| format!("would be taken over from another group of nodes: {other}")),
+            );
+        }
+        if found.primary.is_none() {
+            warnings
+                .push("no single primary was found; the cluster cannot be recovered until it has one".into());
+        }
+        let adopted = known.is_none();
+        let cluster = known.unwrap_or_else(|| ClusterId(format!("c-{}", short_id())));
+        let mut index = 0;
+        if !request.dry_run && adopted {
+            let change = Change::AdoptCluster {
+                cluster: cluster.clone(),
+                alias: request.alias.clone(),
+                flavor: found.flavor,
+                primary: found.primary.clone(),
+                members: found.members.clone(),
+                durability: found.durability,
+            };
+            let (at, outcome) = self.submit(change, &request.by, request.request_id.as_deref()).await?;
+            index = at;
+            if let Outcome::Refused(refusal) = outcome {
+                return Err(refusal.into());
+            }
+            self.leave_to(&cluster, found.alliance.as_ref(), &request.by).await;
+        } else if !adopted {
+            warnings.extend(self.take_in(&cluster, &found, request).await?);
+            let servers =
+                self.raft.read(|s| s.clusters[&cluster].members.keys().cloned().collect::<Vec<_>>());
+            self.observer.inventory(servers).await;
+            warnings.push("the cluster is already known; its members are being read again".into());
+        }
+        let current = self.raft.read(|state| state.clusters.get(&cluster).cloned());
+        if let (Some(cluster), Some(requested_alias), false) = (&current, &request.alias, adopted)
+            && cluster.alias.as_ref() != Some(requested_alias)
+        {
+            let name = cluster.name();
+            warnings.push(format!(
+                "the cluster keeps the name {name}; rename it with `quorate alias {name} {requested_alias}`"
+            ));
+        }
+        if request.take_over && !request.dry_run {
+            // The other group reads the markers only during an inventory.
+            warnings.extend((!found.claims.is_empty()).then(|| {
+                "the previous group stops managing this cluster when it reads the new ownership \
+                 marker, usually within a minute (`inventory_interval_ms`). Until then both groups \
+                 could fail it over, so stop the previous group's nodes if they are running"
+                    .to_owned()
+            }));
+            let has_other_owner = !found.claims.is_empty();
+            match self.take_over(&cluster, found.claims, &request.by).await {
+                Err(why) if has_other_owner => {
+                    let name = current.as_ref().map_or(cluster.0.as_str(), |current| current.name());
+                    return Err(Failure::Incomplete(format!(
+                        "cluster {name} was recorded with automatic recoveries off, but it was not \
+                         taken over: {why}"
+                    )));
+                }
+                outcome => warnings.extend(outcome.err()),
+            }
+            let name_if_disabled = |s: &State| {
+                s.clusters.get(&cluster).filter(|c| !c.recoveries.enabled).map(|c| c.name().to_owned())
+            };
+            warnings.extend(self.tools.read(name_if_disabled).map(|name| {
+                format!(
+                    "automatic recoveries are off; enable them with `quorate recoveries-enabled on \
+                     --cluster {name}`"
+                )
+            }));
+        }
+        let (alias, primary, members) = match current {
+            Some(c) => (c.alias.clone(), c.primary.clone(), c.members.values().cloned().collect()),
+            None => (request.alias.clone(), found.primary, found.members),
+        };
+        Ok(Discovered { cluster, alias, adopted, primary, members, warnings, index })
+    }
+}
+
+fn short_id() -> String {
+    uuid::Uuid::new_v4().simple().to_string().chars().take(8).collect()
+}
+
+fn discover_failure(error: DiscoverError) -> Failure {
+    let why = error.to_string();
+    let (trouble, address) = match error {
+        DiscoverError::Seed { address, why } => {
+            let trouble = match &why {
+                session::ReadError::Grant(_)
+                | session::ReadError::Session(SessionError::AccessDenied { .. }) => {
+                    ServerTrouble::LoginFailed
+                }
+                session::ReadError::Session(SessionError::NotMySql(_)) => ServerTrouble::NotAServer,
+                session::ReadError::Session(_) => ServerTrouble::Unreachable,
+            };
+            let remedy = match &why {
+                session::ReadError::Session(error) => error.remedy(),
+                session::ReadError::Grant(_) => None,
+            };
+            let why = std::iter::once(why.to_string()).chain(remedy.map(str::to_owned)).collect::<Vec<_>>();
+            return Failure::Server { trouble, address, why: why.join("; ") };
+        }
+        DiscoverError::Duplicate { first, .. } => (ServerTrouble::DuplicateId, first),
+        DiscoverError::Mixed(first, _) => (ServerTrouble::NotAServer, first),
+        DiscoverError::Loop { first, .. } => (ServerTrouble::Loop, first),
+        DiscoverError::Alone(Unfit::SourceUnread { source_address, .. }) => {
+            (ServerTrouble::Unreachable, source_address)
+        }
+        DiscoverError::Alone(_) | DiscoverError::TooLarge => {
+            return Failure::Refused(Refusal::Invalid(why));
+        }
+    };
+    Failure::Server { trouble, address, why }
+}

@@ -1,0 +1,125 @@
+//! Starts the failovers and switchovers that an operator requests.
+
+use tokio::sync::oneshot;
+
+use super::{NodeBackend, not_submitted};
+use crate::{
+    api::backend::{Failure, RoleChange},
+    core::{
+        analysis::Class,
+        plan::revoked,
+        publish::pre_hooks::selected,
+        refusal::{GENERATION, Refusal},
+        replicated::{Change, Kind, command::StartRecovery, recovery::Waiver, state::DESIRED_STATE_LEVEL},
+    },
+    daemon::{
+        leader::{Message, StartError, start},
+        pre_hooks,
+    },
+    model::server::ServerId,
+};
+
+/// Maximum number of plans made for one request while the cluster's recorded topology keeps changing.
+const PLANS_MAX: u32 = 5;
+
+impl NodeBackend {
+    /// Plans and starts a role change, and plans again if the recorded topology changed in between. A change
+    /// of the primary is not retried, because the operator's request was about the old one.
+    pub(super) async fn start_now(
+        &self,
+        request: &RoleChange,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure> {
+        let epoch = self.run_pre_hooks(request).await?;
+        for _ in 1..PLANS_MAX {
+            match self.start_once(request, epoch, by, request_id).await {
+                Err(Failure::Refused(Refusal::Outdated { what, .. })) if what == GENERATION => {}
+                result => return result,
+            }
+        }
+        self.start_once(request, epoch, by, request_id).await
+    }
+
+    /// Runs the pre-hooks of a change that is possible now. Returns the primary epoch that they ran for, if there are any.
+    async fn run_pre_hooks(&self, request: &RoleChange) -> Result<Option<u64>, Failure> {
+        if self.raft.read(|state| selected(state, &request.cluster, request.kind.into()).is_empty()) {
+            return Ok(None);
+        }
+        let mut plans = 1;
+        loop {
+            let (start, candidate) = self.plan_start(request).await?;
+            let epoch = start.epoch;
+            let change = Change::StartRecovery(Box::new(StartRecovery { to: candidate, ..start }));
+            match pre_hooks::before(&self.tools, self.tools.leads().term, &change).await {
+                Ok(()) => return Ok(Some(epoch)),
+                Err(Refusal::Outdated { what, .. }) if what == GENERATION && plans < PLANS_MAX => plans += 1,
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+    }
+
+    /// Returns the proposal that starts the change, and the planned candidate.
+    async fn plan_start(&self, request: &RoleChange) -> Result<(StartRecovery, Option<ServerId>), Failure> {
+        let plan = self.plan_now(request).await?;
+        if let Some(refusal) = plan.refused_by.into_iter().next() {
+            return Err(refusal.into());
+        }
+        let cluster = self.cluster(&request.cluster)?;
+        let evidence = match request.kind {
+            Kind::Switchover => Vec::new(),
+            _ => self.leader.evidence(&request.cluster).await,
+        };
+        let mut waived = request.waived.clone();
+        if self.raft.read(|state| state.feature_level) < DESIRED_STATE_LEVEL {
+            // Nodes of the previous release could not read it.
+            waived.retain(|waiver| *waiver != Waiver::PreparedXa);
+        }
+        let start = StartRecovery {
+            kind: request.kind,
+            cluster: request.cluster.clone(),
+            class: Class::Primary,
+            code: None,
+            epoch: cluster.epoch,
+            generation: cluster.generation,
+            subject: plan.old_primary,
+            revoked: revoked::by_verdicts(&cluster, &evidence),
+            evidence,
+            semi_sync: start::semi_sync(&cluster),
+            waived,
+            to: request.to.clone(),
+            kill_writers: request.kill_writers,
+        };
+        Ok((start, plan.candidate))
+    }
+
+    async fn start_once(
+        &self,
+        request: &RoleChange,
+        epoch: Option<u64>,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure> {
+        let (start, _) = self.plan_start(request).await?;
+        if let Some(then) = epoch.filter(|epoch| *epoch != start.epoch) {
+            // The primary was replaced while the hooks ran, and the operator did not ask to replace the new one.
+            return Err(Refusal::Outdated { what: "primary epoch".into(), then, now: start.epoch }.into());
+        }
+        let (reply, response) = oneshot::channel();
+        let message = Message::Operator {
+            start: Box::new(start),
+            by: by.to_owned(),
+            request_id: request_id.map(str::to_owned),
+            reply,
+        };
+        self.leader.tell(message).await;
+        match response.await {
+            Ok(Ok(id)) => Ok(id),
+            Ok(Err(StartError::Refused(refusal))) => Err(refusal.into()),
+            Ok(Err(StartError::NotCommitted(error))) => Err(not_submitted(error.into())),
+            Err(_) => Err(Failure::Unknown(
+                "this node lost leadership while the request was being committed".into(),
+            )),
+        }
+    }
+}

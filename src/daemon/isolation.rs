@@ -1,0 +1,124 @@
+//! Fences a primary that is partitioned from the quorum together with this node, if the policy sets
+//! `demote_isolated_ms`. The other nodes will promote a replica, so writes on this side of the partition
+//! would be lost.
+//!
+//! This is the only server change that no log entry authorizes, because nothing can be committed without a
+//! quorum. It is authorized by the last applied policy and by an expired lease, which is measured from the
+//! last contact with a quorum. If no replica was promoted, the leader makes the primary writable again after
+//! the partition heals.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use crate::{
+    core::{
+        analysis::observation::{AttemptEnd, Observation},
+        replicated::State,
+        structure::{Cluster, Target},
+    },
+    daemon::{
+        context::Tools,
+        driver,
+        observer::{ObserverHandle, Seen},
+    },
+    model::server::{ClusterId, ServerId},
+};
+
+/// Interval between two checks for a quorum.
+const ASK_EVERY: Duration = Duration::from_millis(100);
+
+/// Starts the task that detects this node's isolation.
+pub fn watch(context: Tools, observer: ObserverHandle) {
+    let isolation = Isolation { tools: context.clone(), observer };
+    context.start(isolation.run());
+}
+
+struct Isolation {
+    tools: Tools,
+    observer: ObserverHandle,
+}
+
+impl Isolation {
+    async fn run(self) {
+        let mut applied = self.tools.ports.log.applied();
+        let mut last_quorum = Instant::now();
+        loop {
+            let after_ms = self.tools.read(shortest_delay_ms);
+            if after_ms == 0 {
+                if applied.changed().await.is_err() {
+                    return;
+                }
+                last_quorum = Instant::now();
+                continue;
+            }
+            let after = Duration::from_millis(after_ms);
+            let checked_at = Instant::now();
+            let left = (last_quorum + after).saturating_duration_since(checked_at).max(ASK_EVERY);
+            let barrier = self.tools.within(left, self.tools.ports.log.read_barrier()).await;
+            match barrier {
+                Some(Ok(_)) => last_quorum = checked_at,
+                _ if last_quorum.elapsed() >= after => self.close_primaries(last_quorum.elapsed()).await,
+                _ => {}
+            }
+            self.tools.sleep(ASK_EVERY).await;
+        }
+    }
+
+    async fn close_primaries(&self, cut_off_for: Duration) {
+        let ids: Vec<ClusterId> = self.tools.read(|state| {
+            let is_due = |id: &&ClusterId| {
+                (1..=cut_off_for.as_millis()).contains(&state.policy_of(id).demote_isolated_ms.into())
+            };
+            state.clusters.keys().filter(is_due).cloned().collect()
+        });
+        join_all(ids.into_iter().map(|id| self.close_primary(id))).await;
+    }
+
+    async fn close_primary(&self, id: ClusterId) {
+        let Some(snapshot) = self.observer.look(id.clone()).await else { return };
+        let Some(primary) = self.tools.read(|state| isolated(state, state.clusters.get(&id)?, &snapshot))
+        else {
+            return;
+        };
+        let server = primary.address.clone();
+        match driver::demote(&self.tools, primary).await {
+            Ok(end) => {
+                tracing::warn!(cluster = %id, %server, %end, "this node and the primary are partitioned from the quorum; fence attempt on the \
+                     primary finished")
+            }
+            Err(why) => {
+                tracing::warn!(%server, why, "this node and the primary are partitioned from the quorum, but the primary could \
+                 not be fenced")
+            }
+        }
+    }
+}
+
+/// Returns the shortest `demote_isolated_ms` of any cluster, or 0 if no policy sets it.
+fn shortest_delay_ms(state: &State) -> u64 {
+    let policies = state.cluster_policies.values().map(|own| &own.effective).chain([&state.policy]);
+    policies.map(|policy| policy.demote_isolated_ms).filter(|delay_ms| *delay_ms > 0).min().unwrap_or(0)
+}
+
+/// Returns the primary if it is writable and reachable while this node reaches at most half of its replicas.
+/// The remaining replicas are presumably on the other side of the partition.
+fn isolated(state: &State, cluster: &Cluster, snapshot: &Seen) -> Option<Target> {
+    let primary = cluster.primary_member()?;
+    let responds = |o: &Observation| matches!(o.last_attempt, Some((_, AttemptEnd::Answered)));
+    let policy = state.policy_of(&cluster.id);
+    let fresh_ms = policy.silence_ms.max(policy.replica_probe_interval_ms * 2);
+    let is_reached = |server: &ServerId| {
+        snapshot.observations.get(server).is_some_and(|o| {
+            let age_ms = o.answered_ms.map(|at| snapshot.now_ms.saturating_sub(at));
+            responds(o) && age_ms.is_some_and(|age| age < fresh_ms)
+        })
+    };
+    let is_writable = snapshot.observations.get(&primary.server)?.facts.as_ref()?.writable();
+    let others: BTreeSet<&ServerId> =
+        cluster.members.keys().filter(|server| **server != primary.server).collect();
+    let reached = others.iter().filter(|server| is_reached(server)).count();
+    let is_cut_off = !others.is_empty() && reached * 2 <= others.len();
+    (is_cut_off && is_writable && is_reached(&primary.server)).then(|| primary.target())
+}

@@ -1,0 +1,398 @@
+//! The state that this node keeps for one server between probes, and how a probe's result updates its
+//! observation. Does no I/O.
+
+use std::sync::Arc;
+
+use super::catch_up::{Life, Part};
+use crate::{
+    core::{
+        analysis::{
+            observation::{Advance, AttemptEnd, Observation},
+            receiver::ReceiverIdle,
+            replica_evidence::is_connection_error,
+        },
+        plan::watermarks::Remembered,
+        structure::recognise::{Answerer, Known},
+    },
+    model::{
+        address::Address,
+        boot::BootObservation,
+        facts::{Channel, Receiver, ServerFacts},
+        gtid::GtidSet,
+        inventory::Routine,
+        server::Identity,
+    },
+};
+
+/// A gap between two responses of at least this length counts as a stall of the server.
+const PAUSE_MS: u64 = 700;
+/// How long a server's stall stays in its observation.
+const PAUSE_TOLD_MS: u64 = 10_000;
+
+/// A replication channel's progress at an earlier probe.
+#[derive(Debug, Clone, PartialEq)]
+struct Heard {
+    /// The channel's name and source. The progress of different channels cannot be compared.
+    channel: (String, Address),
+    heartbeats: Option<u64>,
+    read_position: (String, u64),
+}
+
+impl Heard {
+    fn of(channel: &Channel) -> Self {
+        Self {
+            channel: (channel.name.clone(), channel.source.clone()),
+            heartbeats: channel.heartbeats,
+            read_position: channel.read_position.clone(),
+        }
+    }
+
+    fn is_of(&self, channel: &Channel) -> bool {
+        (&self.channel.0, &self.channel.1) == (&channel.name, &channel.source)
+    }
+
+    fn moved(&self, channel: &Channel) -> bool {
+        (self.heartbeats, &self.read_position) != (channel.heartbeats, &channel.read_position)
+    }
+}
+
+/// Returns whether the server is writable, and each channel's source and thread states.
+pub fn role(facts: &ServerFacts) -> (bool, Vec<(&Address, Receiver, bool)>) {
+    let channels =
+        facts.channels.iter().map(|channel| (&channel.source, channel.receiver, channel.applier_running));
+    (facts.writable(), channels.collect())
+}
+
+/// The state that this node keeps for one server, apart from its observation.
+#[derive(Debug, Clone, Default)]
+pub struct Watch {
+    /// The GTID watermark: all transactions that the server was seen to have executed or received. A restart
+    /// does not lower it, so lost transactions remain detectable until the server has them again (P6).
+    pub high_water: Option<GtidSet>,
+    /// The catch-up state of the server's current run.
+    pub life: Option<Life>,
+    /// The facts by which the server is recognized.
+    known: Known,
+    /// The identity that was expected at the last probe.
+    bound: Option<Identity>,
+    last_heard: Option<Heard>,
+    /// When the last successful probe began.
+    pub asked_ms: Option<u64>,
+    pause_seen_ms: Option<u64>,
+    /// When the probe interval last changed.
+    rhythm_since_ms: u64,
+    /// When this node's last short stall ended.
+    resumed_ms: u64,
+    /// Log index of the last `quorate confirm` that was taken into account.
+    confirmed: Option<u64>,
+}
+
+impl Watch {
+    /// Creates a watch that starts at `now_ms`. The silence of a server that never responds is counted from
+    /// then.
+    pub fn begun(now_ms: u64) -> (Self, Observation) {
+        (Self::default(), Observation { watched_since_ms: Some(now_ms), ..Observation::default() })
+    }
+
+    /// Notes a change of the probe interval, which makes earlier gaps between responses meaningless.
+    pub fn begin_rhythm(&mut self, observation: &mut Observation, now_ms: u64) {
+        self.rhythm_since_ms = now_ms;
+        observation.recent_pause_ms = None;
+    }
+
+    /// Handles an operator's `confirm` of this server, which may have been restored from a backup since it was last recognised. If
+    /// it holds less than before, it is not trusted as an acker until it has caught up with the primary again.
+    pub fn note_confirmation(&mut self, confirmed: Option<u64>, facts: &ServerFacts) {
+        if std::mem::replace(&mut self.confirmed, confirmed) == confirmed {
+            return;
+        }
+        self.known = Known::default();
+        let in_hand = facts.in_hand();
+        if self.high_water.as_ref().is_some_and(|held| !in_hand.contains(held)) {
+            self.life = None;
+        }
+    }
+
+    /// Applies a finished probe to `observation`. `expected` is the identity that the server must report, and
+    /// `channel` the replication channel in `facts` that belongs to the cluster.
+    pub fn attempt(
+        &mut self,
+        observation: &mut Observation,
+        ended_ms: u64,
+        end: AttemptEnd,
+        facts: Option<Arc<ServerFacts>>,
+        expected: Option<&Identity>,
+        channel: Option<&Channel>,
+    ) {
+        if let Some(expected) = expected
+            && self.bound.as_ref().is_none_or(|bound| !bound.is_alike(expected))
+        {
+            // A different server was confirmed as this member, so the previous server's history does not
+            // apply.
+            let interval_since_ms = self.rhythm_since_ms;
+            *self =
+                Self { bound: Some(expected.clone()), rhythm_since_ms: interval_since_ms, ..Self::default() };
+        }
+        let end = match (&facts, expected) {
+            (Some(facts), Some(expected)) if self.known.who_answers(expected, facts) == Answerer::Another => {
+                AttemptEnd::WrongIdentity { seen: facts.identity.to_string() }
+            }
+            _ => end,
+        };
+        observation.waiting_since_ms = None;
+        if let (AttemptEnd::Answered, Some(facts)) = (&end, facts) {
+            self.known.learn(&facts);
+            self.answered(observation, ended_ms, facts, channel);
+        }
+        observation.last_attempt = Some((ended_ms, end));
+        if self.pause_seen_ms.is_some_and(|at| ended_ms.saturating_sub(at) > PAUSE_TOLD_MS) {
+            observation.recent_pause_ms = None;
+        }
+    }
+
+    fn answered(
+        &mut self,
+        observation: &mut Observation,
+        at_ms: u64,
+        facts: Arc<ServerFacts>,
+        channel: Option<&Channel>,
+    ) {
+        let last = observation.answered_ms.map(|last| last.max(self.rhythm_since_ms));
+        if let Some(gap) = last.map(|last| at_ms.saturating_sub(last))
+            && gap >= PAUSE_MS
+        {
+            observation.recent_pause_ms = Some(gap);
+            self.pause_seen_ms = Some(at_ms);
+        }
+        self.hear_source(observation, at_ms, channel);
+        self.raise_high_water(&facts);
+        if let Some(before) = observation.facts.as_ref().filter(|before| before.executed != facts.executed) {
+            observation.ack_wait_since_ms = None;
+            let is_comparable = before.executed.flavor() == facts.executed.flavor();
+            let added = is_comparable.then(|| facts.executed.position().subtract(&before.executed));
+            observation.last_advance = added.map(|added| Advance { at_ms, added });
+        }
+        let awaits_ack = facts.semi_sync.source_waiting > Some(0);
+        observation.ack_wait_since_ms = awaits_ack.then(|| observation.ack_wait_since_ms.unwrap_or(at_ms));
+        observation.boot = BootObservation::update(observation.boot, observation.facts.as_deref(), &facts);
+        observation.answered_ms = Some(at_ms);
+        observation.facts = Some(facts);
+    }
+
+    /// Tracks when the receiver last showed that its source is alive, and when it lost the connection.
+    fn hear_source(&mut self, observation: &mut Observation, at_ms: u64, channel: Option<&Channel>) {
+        let same_source = match (channel, &self.last_heard) {
+            (Some(channel), Some(heard)) => heard.is_of(channel),
+            (channel, heard) => channel.is_none() && heard.is_none(),
+        };
+        if !same_source {
+            // The source changed, so the evidence about the previous one does not apply.
+            observation.source_heard_ms = None;
+            observation.source_noticed_ms = None;
+            observation.source_lost_ms = None;
+            observation.receiver_idle = None;
+            self.last_heard = None;
+        }
+        let Some(channel) = channel else { return };
+        let moved = self.last_heard.as_ref().is_some_and(|heard| heard.moved(channel));
+        let idle = observation.receiver_idle.filter(|_| !moved);
+        let idle = idle.unwrap_or(ReceiverIdle { since_ms: at_ms, missing_since_ms: None });
+        observation.receiver_idle = (channel.receiver == Receiver::Running).then_some(idle);
+        if channel.receiver == Receiver::Running {
+            observation.source_lost_ms = None;
+            if moved {
+                observation.source_noticed_ms = Some(at_ms);
+                // The receiver advanced at some point since the last probe. Only the earliest possible time
+                // is proven.
+                let since = observation.answered_ms.unwrap_or(at_ms);
+                observation.source_heard_ms = observation.source_heard_ms.max(Some(since));
+            }
+            if let Some(age) = channel.heartbeat_age_ms {
+                let heard = at_ms.saturating_sub(age);
+                observation.source_heard_ms = observation.source_heard_ms.max(Some(heard));
+            }
+        } else {
+            let by_connection = channel.receiver == Receiver::Connecting
+                || channel.receiver_error.as_ref().is_some_and(|(code, _)| is_connection_error(*code));
+            if by_connection && observation.source_lost_ms.is_none() {
+                observation.source_lost_ms = Some(at_ms);
+            }
+        }
+        if moved || self.last_heard.is_none() {
+            self.last_heard = Some(Heard::of(channel));
+        }
+    }
+
+    /// Merges into the watermark instead of replacing it. MariaDB reports only the end position of received
+    /// but unapplied transactions, so neither of two readings need contain the other.
+    fn raise_high_water(&mut self, facts: &ServerFacts) {
+        let received = facts.in_hand();
+        match &mut self.high_water {
+            Some(watermark) => watermark.merge(&received),
+            None => self.high_water = Some(received),
+        }
+    }
+
+    /// Updates the catch-up state from a response that arrived at `at_ms`.
+    pub fn live(&mut self, facts: &ServerFacts, role: Part, at_ms: u64) {
+        let had_passed = self.life.as_ref().is_some_and(Life::has_passed_goal);
+        Life::read(&mut self.life, facts, role, at_ms);
+        if !had_passed && self.life.as_ref().is_some_and(Life::has_passed_goal) {
+            // The server has everything that it can have acknowledged. Anything else it had before a restart
+            // was never promised to a client.
+            self.high_water = Some(facts.in_hand());
+        }
+    }
+
+    /// Returns the GTID watermark and catch-up state that are shared with other voters, or `None` if the
+    /// server never responded.
+    pub fn mark(&self) -> Option<Remembered> {
+        let since = self.life.as_ref().and_then(Life::caught_up_since);
+        Some(Remembered { held: self.high_water.clone()?, caught_up: since.into_iter().collect() })
+    }
+
+    /// Shifts all timestamps forward after a short stall of this node that ended at `now_ms`, so that the
+    /// stall does not count as silence of the server.
+    pub fn postpone(&mut self, observation: &mut Observation, by_ms: u64, now_ms: u64) {
+        let later = |at: &mut u64| *at = at.saturating_add(by_ms).min(now_ms);
+        let times = [
+            &mut observation.answered_ms,
+            &mut observation.source_heard_ms,
+            &mut observation.source_noticed_ms,
+            &mut observation.source_lost_ms,
+            &mut observation.ack_wait_since_ms,
+            &mut self.pause_seen_ms,
+        ];
+        if let Some(idle) = &mut observation.receiver_idle {
+            later(&mut idle.since_ms);
+            idle.missing_since_ms.iter_mut().for_each(later);
+        }
+        times.into_iter().flatten().for_each(later);
+        observation.last_attempt.iter_mut().for_each(|(at, _)| later(at));
+        later(&mut self.rhythm_since_ms);
+        self.resumed_ms = now_ms;
+    }
+
+    /// Returns whether a probe that began at `began_ms` overlapped a stall of this node. Its failure then
+    /// says nothing about the server.
+    pub fn was_away(&self, began_ms: u64) -> bool {
+        began_ms < self.resumed_ms
+    }
+
+    /// Discards the timing evidence after a stall of this node that ended at `now_ms`.
+    pub fn discard(&mut self, observation: &mut Observation, now_ms: u64) {
+        let (facts, access, boot) = (observation.facts.take(), observation.access.take(), observation.boot);
+        // A commit that is still pending afterwards, at the same position, was pending throughout.
+        let pending_commits = std::mem::take(&mut observation.pending_commits);
+        *observation = Observation {
+            facts,
+            access,
+            boot,
+            pending_commits,
+            watched_since_ms: Some(now_ms),
+            ..Observation::default()
+        };
+        self.last_heard = None;
+    }
+}
+
+/// Fills in the facts that only an inventory reads from the previous observation.
+pub fn complete(observation: &Observation, mut facts: ServerFacts) -> ServerFacts {
+    if let Some(before) = &observation.facts {
+        // An inventory without a replication group means that the server has left it.
+        if facts.durability.is_none() {
+            facts.alliance = facts.alliance.or_else(|| before.alliance.clone());
+        }
+        facts.purged = facts.purged.or_else(|| before.purged.clone());
+        facts.replicas = facts.replicas.or_else(|| before.replicas.clone());
+        facts.dump_clients = facts.dump_clients.or_else(|| before.dump_clients.clone());
+        facts.durability = facts.durability.or(before.durability);
+        let previous = before.claims.as_deref().unwrap_or_default();
+        match &mut facts.claims {
+            None => facts.claims.clone_from(&before.claims),
+            // Only an inventory reads the markers' human-readable names.
+            Some(claims) => claims.iter_mut().filter(|claim| claim.says.is_empty()).for_each(|claim| {
+                let known = previous.iter().find(|known| known.is(claim));
+                claim.says = known.map(|known| known.says.clone()).unwrap_or_default();
+            }),
+        }
+        facts.routine = Routine::latest(facts.routine, before.routine.as_ref());
+    }
+    facts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::{plan::watermarks, samples},
+        model::{gtid::GtidSet, server::Flavor},
+    };
+
+    /// A stall of this node does not count as silence of the server.
+    #[test]
+    fn an_own_pause_is_no_silence_of_the_server() {
+        let (mut watch, mut observation) = Watch::begun(0);
+        let respond = |watch: &mut Watch, observation: &mut Observation, at_ms| {
+            let facts = Some(Arc::new(samples::facts(Flavor::MySql, 1)));
+            watch.attempt(observation, at_ms, AttemptEnd::Answered, facts, None, None);
+        };
+        respond(&mut watch, &mut observation, 1_000);
+        watch.postpone(&mut observation, 900, 2_000);
+        assert_eq!((observation.answered_ms, observation.facts.is_some()), (Some(1_900), true));
+        assert!(watch.was_away(1_990) && !watch.was_away(2_000));
+        respond(&mut watch, &mut observation, 2_010);
+        assert_eq!(observation.recent_pause_ms, None);
+        // Timestamps are never shifted into the future.
+        watch.postpone(&mut observation, 900, 2_100);
+        assert_eq!(observation.answered_ms, Some(2_100));
+    }
+
+    #[test]
+    fn the_first_reading_of_a_run_is_kept_until_the_server_restarts() {
+        let (mut watch, mut observation) = Watch::begun(0);
+        let mut reads = |started_at_s, uptime_s, read_only| {
+            let facts = ServerFacts {
+                started_at_s: Some(started_at_s),
+                uptime_s: Some(uptime_s),
+                read_only,
+                ..samples::facts(Flavor::MySql, 1)
+            };
+            watch.discard(&mut observation, 0);
+            watch.attempt(&mut observation, 100, AttemptEnd::Answered, Some(Arc::new(facts)), None, None);
+            observation.boot.map(|boot| (boot.uptime_s, boot.read_only))
+        };
+        assert_eq!(reads(1_000, 1, true), Some((1, true)));
+        assert_eq!(reads(1_001, 2, false), Some((1, true)));
+        assert_eq!(reads(1_002, 0, false), Some((0, false)), "the uptime fell");
+        assert_eq!(reads(1_050, 3, true), Some((3, true)), "another start time");
+    }
+
+    /// A MariaDB replica has not yet applied up to a switchover, and then loses its relay log. The watermark
+    /// keeps what it had received, although no reading contains the one before.
+    #[test]
+    fn the_watermark_keeps_received_but_unapplied_transactions() {
+        let maria = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
+        let (mut watch, mut observation) = Watch::begun(0);
+        let mut reads = |executed, received| {
+            let channel = Channel { received: maria(received), ..samples::channel(Flavor::MariaDb, 1) };
+            let executed = maria(executed);
+            let facts =
+                ServerFacts { executed, channels: vec![channel], ..samples::facts(Flavor::MariaDb, 3) };
+            watch.attempt(
+                &mut observation,
+                100,
+                AttemptEnd::Answered,
+                Some(Arc::new(facts.clone())),
+                None,
+                None,
+            );
+            (watch.mark(), facts)
+        };
+        reads("0-2-100", "0-2-114");
+        reads("0-2-100", "0-1-150");
+        let (mark, now) = reads("0-2-114,0-1-116", "0-1-116");
+        let shrunk = watermarks::shrunk(mark.as_ref(), &now, &GtidSet::empty(Flavor::MariaDb));
+        assert_eq!(shrunk.unwrap().to_string(), "0-1-150");
+    }
+}

@@ -1,0 +1,156 @@
+//! Handles requests from other nodes, apart from Raft's own. `service` decodes and validates them.
+
+pub mod service;
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::{
+    core::{
+        analysis::{Verdict, repairable::Ailing},
+        plan::watermarks::Marks,
+        replicated::{Change, Outcome, State, state::FEATURE_LEVEL},
+        step::{Action, StepEnd},
+    },
+    daemon::{
+        context::Tools,
+        group::SubmitError,
+        leader::LeaderHandle,
+        observer::ObserverHandle,
+        ports::{Delegation, Judged, Stamp},
+    },
+    executor::Permit,
+    model::server::ClusterId,
+    mutant::{Mutant, is_injected},
+};
+
+/// Maximum timeout that a leader may request for an urgent probe.
+const URGENT_MAX_MS: u64 = 5_000;
+/// Maximum timeout of a delegated step.
+const STEP_MAX: Duration = Duration::from_secs(30);
+/// How long this node waits to apply the entry that authorizes a delegated step.
+const APPLY_WITHIN: Duration = Duration::from_millis(500);
+
+/// The handler of requests from other nodes.
+#[derive(Clone)]
+pub struct Answers {
+    /// The context shared by the node's tasks.
+    pub tools: Tools,
+    pub observer: ObserverHandle,
+    /// Handle to this node's leader task.
+    pub leader: LeaderHandle,
+}
+
+impl Answers {
+    /// Accepts a verdict if this node is the leader, and returns a timestamp with which the sender dates its
+    /// next verdict.
+    pub async fn report(&self, verdict: Verdict, judged: Option<Judged>) -> Option<Stamp> {
+        let leadership = self.tools.leads();
+        if !leadership.is_leader {
+            return None;
+        }
+        let now = Stamp { term: leadership.term, at_ms: self.tools.boottime_ms() };
+        self.leader.verdict(verdict, judged.and_then(|judged| judged.at_ms(now))).await;
+        Some(now)
+    }
+
+    /// Runs this node's part of an urgent probe round. Returns `None` if this node does not watch the
+    /// cluster.
+    pub async fn urgent(&self, cluster: ClusterId, bound_ms: u64) -> Option<Verdict> {
+        self.observer.urgent(cluster, bound_ms.min(URGENT_MAX_MS)).await
+    }
+
+    /// Runs a delegated step if the log authorizes it. The step's timeout starts with this call.
+    pub async fn delegate(&self, delegation: Delegation) -> StepEnd {
+        let within = delegation.within.min(STEP_MAX);
+        let expires = Instant::now() + within;
+        let confirmed = match self.allowed(&delegation, within).await {
+            Ok(confirmed) => confirmed,
+            Err(why) => return StepEnd::Refused { why },
+        };
+        let permit = Permit {
+            recovery: delegation.recovery.to_string(),
+            log_index: delegation.recovery,
+            term: delegation.term,
+            confirmed,
+            expires,
+        };
+        let left = expires.saturating_duration_since(Instant::now());
+        self.tools.ports.servers.run(permit, delegation.step, left).await
+    }
+
+    /// Authorizes a delegated step (P1), and returns when the read barrier began.
+    ///
+    /// The recovery must be applied on this node and still be running in the given term. Only then is a
+    /// session opened to the step's server. The request may have been stuck in a broken connection for
+    /// minutes, so a read barrier and a second check follow, and no fence begins after the recovery was
+    /// aborted.
+    async fn allowed(&self, delegation: &Delegation, within: Duration) -> Result<Instant, String> {
+        let log = &self.tools.ports.log;
+        let (mut applied, index) = (log.applied(), delegation.recovery);
+        let reached = applied.wait_for(|applied| *applied >= index);
+        if self.tools.within(APPLY_WITHIN, reached).await.is_none() {
+            return Err(format!("this node has not applied log index {index} yet"));
+        }
+        self.tools.read(|state| stands(state, delegation))?;
+        self.tools.ports.servers.open(&delegation.step.target, within).await?;
+        let began = Instant::now();
+        match self.tools.within(APPLY_WITHIN, log.read_barrier()).await {
+            Some(Ok(_)) => {}
+            Some(Err(error)) => return Err(error.to_string()),
+            None => return Err("this node could not confirm in time that its state is current".into()),
+        }
+        self.tools.read(|state| stands(state, delegation)).map(|()| began)
+    }
+
+    /// Returns this node's GTID watermarks for a cluster's members (P6), or `None` if it does not watch the
+    /// cluster.
+    pub async fn marks(&self, cluster: ClusterId) -> Option<Marks> {
+        Some(self.observer.look(cluster).await?.sets.marks)
+    }
+
+    /// Returns a cluster's automatically repairable problems, other than a failed primary, or `None` if this
+    /// node does not watch it.
+    pub async fn ailing(&self, cluster: ClusterId) -> Option<Ailing> {
+        self.observer.ailing(cluster).await
+    }
+
+    /// Returns the highest feature level that this node supports.
+    pub fn level(&self) -> u32 {
+        FEATURE_LEVEL
+    }
+
+    /// Proposes a change forwarded by another node. Fails unless this node is the leader.
+    pub async fn submit(
+        &self,
+        change: Change,
+        by: &str,
+        request_id: Option<String>,
+    ) -> Result<(u64, Outcome), SubmitError> {
+        match self.tools.leads().is_leader {
+            true => self.tools.group.submit(change, by, request_id).await,
+            false => Err(SubmitError::NoLeader),
+        }
+    }
+}
+
+/// Checks that the state authorizes a delegated step.
+fn stands(state: &State, delegation: &Delegation) -> Result<(), String> {
+    if is_injected(Mutant::DelegationNotChecked) {
+        return Ok(());
+    }
+    let Delegation { recovery: id, term, step, .. } = delegation;
+    let recovery = state.recoveries.get(id).filter(|r| r.running());
+    let recovery = recovery.ok_or_else(|| format!("recovery {id} is not running"))?;
+    if recovery.undoing() {
+        return Err(format!("recovery {id} was aborted"));
+    }
+    if recovery.owner.1 != *term {
+        return Err(format!("recovery {id} belongs to term {}", recovery.owner.1));
+    }
+    match step.action == Action::Fence && step.target == recovery.old_primary {
+        true => Ok(()),
+        false => Err("only the fence of the old primary can be delegated".into()),
+    }
+}

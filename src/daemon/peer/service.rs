@@ -1,0 +1,166 @@
+//! The gRPC peer service of the node port: decodes and validates requests, and passes them to `PeerHandler`.
+//! The gate has already rejected callers that are not members of the group.
+
+use std::time::Duration;
+
+use tonic::{Request, Response, Status};
+
+use super::Answers;
+use crate::{
+    core::analysis::{Code, Verdict},
+    daemon::{
+        driver::proxies::{Hold, hold_here},
+        group::SubmitError,
+        ports::{
+            Delegation, Judged,
+            peers::{decode, encode},
+        },
+    },
+    model::server::{ClusterId, ServerId},
+    proto::node::v1::{
+        self as v1, ConfirmRequest, ConfirmResponse, DeadSourcesRequest, DeadSourcesResponse,
+        DelegateRequest, DelegateResponse, HelloRequest, HelloResponse, MarksRequest, MarksResponse,
+        ReportRequest, ReportResponse, SubmitRequest, SubmitResponse, UrgentRequest, UrgentResponse,
+        peer_server::Peer as PeerService,
+    },
+    raft::{Peer, Raft},
+};
+
+/// Maximum size of a verdict. It is stored in the log, and may carry evidence from a thousand replicas.
+const VERDICT_BYTES_MAX: usize = 256 * 1024;
+/// Maximum lengths of `by` and `request_id`, the same as in the client API.
+const BY_MAX: usize = 160;
+const REQUEST_ID_MAX: usize = 64;
+
+/// The gRPC peer service.
+pub struct PeerApi {
+    pub raft: Raft,
+    /// The handler that executes the requests.
+    pub answers: Answers,
+}
+
+#[tonic::async_trait]
+impl PeerService for PeerApi {
+    async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloResponse>, Status> {
+        let state = match request.into_inner().with_state {
+            true => self.raft.comparable_state_hash().await,
+            false => None,
+        };
+        let (state_index, state_hash) = state.unwrap_or_default();
+        Ok(Response::new(HelloResponse {
+            node_id: self.raft.node_id(),
+            group: self.raft.group().to_owned(),
+            incarnation: self.raft.incarnation().to_owned(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            feature_level: self.answers.level(),
+            state_hash,
+            state_index,
+        }))
+    }
+
+    async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportResponse>, Status> {
+        let peer = request.extensions().get::<Peer>().cloned();
+        let mut stamp = None;
+        for report in request.into_inner().reports {
+            let bytes = report.verdict_bytes.len();
+            if bytes > VERDICT_BYTES_MAX {
+                return Err(Status::invalid_argument(format!(
+                    "a verdict of {bytes} bytes exceeds the limit of {VERDICT_BYTES_MAX}"
+                )));
+            }
+            let verdict: Verdict = decode(&report.verdict_bytes).map_err(Status::invalid_argument)?;
+            let own = peer
+                .as_ref()
+                .is_some_and(|p| p.node_id == verdict.node && p.incarnation == verdict.incarnation);
+            if !own {
+                return Err(Status::permission_denied("a node may report its own verdicts only"));
+            }
+            if !self.raft.read(|state| state.clusters.contains_key(&verdict.cluster)) {
+                return Err(Status::not_found("this node knows no cluster with that id"));
+            }
+            let since_ms = report.since_ms;
+            let judged = report.stamp.map(|stamp| Judged { stamp: stamp.into(), since_ms });
+            stamp = self.answers.report(verdict, judged).await;
+        }
+        Ok(Response::new(ReportResponse { stamp: stamp.map(Into::into) }))
+    }
+
+    async fn urgent(&self, request: Request<UrgentRequest>) -> Result<Response<UrgentResponse>, Status> {
+        let UrgentRequest { cluster, bound_ms, .. } = request.into_inner();
+        let verdict = self.answers.urgent(ClusterId(cluster), bound_ms).await.ok_or_else(not_watched)?;
+        Ok(Response::new(UrgentResponse { verdict_bytes: encode(&verdict) }))
+    }
+
+    async fn delegate(
+        &self,
+        request: Request<DelegateRequest>,
+    ) -> Result<Response<DelegateResponse>, Status> {
+        let request = request.into_inner();
+        let step = decode(&request.step_bytes).map_err(Status::invalid_argument)?;
+        let within = Duration::from_millis(request.expires_in_ms.min(request.deadline_ms));
+        let delegation = Delegation { recovery: request.recovery, term: request.term, step, within };
+        let end = self.answers.delegate(delegation).await;
+        Ok(Response::new(DelegateResponse { end_bytes: encode(&end) }))
+    }
+
+    async fn marks(&self, request: Request<MarksRequest>) -> Result<Response<MarksResponse>, Status> {
+        let cluster = ClusterId(request.into_inner().cluster);
+        let marks = self.answers.marks(cluster).await.ok_or_else(not_watched)?;
+        Ok(Response::new(MarksResponse { marks_bytes: encode(&marks) }))
+    }
+
+    async fn dead_sources(
+        &self,
+        request: Request<DeadSourcesRequest>,
+    ) -> Result<Response<DeadSourcesResponse>, Status> {
+        let cluster = ClusterId(request.into_inner().cluster);
+        let ailing = self.answers.ailing(cluster).await.ok_or_else(not_watched)?;
+        let mut response = DeadSourcesResponse::default();
+        for (code, ServerId(server)) in ailing {
+            match code {
+                Code::DeadIntermediateSource => response.servers.push(server),
+                code => response.others.push(v1::Ailing { code: code.to_string(), server }),
+            }
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn confirm(&self, _request: Request<ConfirmRequest>) -> Result<Response<ConfirmResponse>, Status> {
+        let read = self.raft.read_barrier().await;
+        let read_index = read.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(ConfirmResponse { read_index }))
+    }
+
+    async fn hold_clients(
+        &self,
+        request: Request<v1::HoldClientsRequest>,
+    ) -> Result<Response<v1::HoldClientsResponse>, Status> {
+        let v1::HoldClientsRequest { cluster, recovery, expires_in_ms } = request.into_inner();
+        let hold = Hold { cluster: ClusterId(cluster), recovery, expires_in_ms };
+        let confirmed = hold_here(&self.answers.tools, &hold).await;
+        Ok(Response::new(v1::HoldClientsResponse { confirmed }))
+    }
+
+    async fn submit(&self, request: Request<SubmitRequest>) -> Result<Response<SubmitResponse>, Status> {
+        let request = request.into_inner();
+        for (name, text, max) in
+            [("by", &request.by, BY_MAX), ("request_id", &request.request_id, REQUEST_ID_MAX)]
+        {
+            if text.len() > max {
+                return Err(Status::invalid_argument(format!("`{name}` is longer than {max} bytes")));
+            }
+        }
+        let change = decode(&request.change_bytes).map_err(Status::invalid_argument)?;
+        let request_id = Some(request.request_id).filter(|id| !id.is_empty());
+        let submitted = self.answers.submit(change, &request.by, request_id).await;
+        let (index, outcome) = submitted.map_err(|error| match error {
+            SubmitError::Unknown(what) => Status::unknown(what),
+            other => Status::unavailable(other.to_string()),
+        })?;
+        Ok(Response::new(SubmitResponse { index, outcome_bytes: encode(&outcome) }))
+    }
+}
+
+fn not_watched() -> Status {
+    Status::not_found("this node does not watch that cluster")
+}

@@ -1,0 +1,217 @@
+//! Implements the `Servers` port over the MySQL protocol: probers, single readings and the executor.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::{BoxFuture, FutureExt as _, ready};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
+
+use super::{
+    Probe, Servers,
+    heartbeats::BeatReader,
+    inspector::{Inspector, Places},
+};
+use crate::{
+    core::{
+        refusal::Refusal,
+        step::{Step, StepEnd},
+        structure::Target,
+    },
+    executor::{Executor, Permit},
+    model::{
+        access::Access, address::Address, binlog_transaction::Written, facts::ServerFacts, gtid::GtidSet,
+        lag::LagSource, server::ServerId,
+    },
+    probe::{self, ProbeEvent, ProbeHandle, ProbeSettings, ProbeTarget},
+    session::{Account, Purpose, ReadError, Session, SessionOptions},
+};
+
+/// Timeout for reading one server.
+const READ: Duration = Duration::from_secs(3);
+/// Timeout for searching a server's binlogs.
+const TRAIL: Duration = Duration::from_secs(8);
+
+/// Access to real database servers with this node's account.
+pub struct SqlServers {
+    executor: Arc<Executor>,
+    places: Places,
+    account: Arc<Account>,
+    node: u64,
+    only_observed: bool,
+}
+
+impl SqlServers {
+    /// Creates the port for `node`. It probes and reads as `account`, and runs steps with `executor`. With
+    /// `only_observed`, steps that would change a server are refused.
+    pub fn new(executor: Executor, account: Account, node: u64, only_observed: bool) -> Self {
+        let (executor, account) = (Arc::new(executor), Arc::new(account));
+        Self { executor, places: Places::default(), account, node, only_observed }
+    }
+}
+
+impl Servers for SqlServers {
+    fn watch(
+        &self,
+        target: ProbeTarget,
+        settings: ProbeSettings,
+        events: mpsc::Sender<ProbeEvent>,
+    ) -> Box<dyn Probe> {
+        let (interval, inspection_events) = (settings.inventory_interval, events.clone());
+        let inspector = Inspector::start(
+            self.executor.clone(),
+            self.places.clone(),
+            target.clone(),
+            interval,
+            inspection_events,
+        );
+        let (account, node) = (self.account.clone(), self.node);
+        let probe = probe::spawn(target.clone(), account.clone(), node, settings, events.clone());
+        Box::new(Watched { probe, inspector, beats: None, account, node, target, events })
+    }
+
+    fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
+        let address = address.clone();
+        async move {
+            let mut reading = probe::read_once(&address, &self.account, self.node, true, READ).await?;
+            self.add_inherited(&address, &mut reading.facts);
+            Ok(reading.facts)
+        }
+        .boxed()
+    }
+
+    fn set_inherited(&self, target: &Target, inherited: GtidSet) {
+        self.executor.inherited().set(target, inherited);
+    }
+
+    fn add_inherited(&self, address: &Address, facts: &mut ServerFacts) {
+        self.executor.inherited().add_to(address, facts);
+    }
+
+    fn inspect(&self, address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
+        let address = address.clone();
+        async move {
+            let found = self.executor.inspect(&address, true, READ).await;
+            found.map(Some).map_err(|error| error.to_string())
+        }
+        .boxed()
+    }
+
+    fn trail(
+        &self,
+        address: &Address,
+        executed: GtidSet,
+        wanted: GtidSet,
+    ) -> BoxFuture<'_, Result<Vec<Written>, String>> {
+        let address = address.clone();
+        async move {
+            let options = SessionOptions::new(Purpose::Probe, self.node);
+            let session = Session::open(&address, &self.account, &options).await;
+            let session = session.map_err(|error| error.to_string())?;
+            session.trail(&executed, &wanted, TRAIL).await.map_err(|error| error.to_string())
+        }
+        .boxed()
+    }
+
+    fn query<'a>(
+        &'a self,
+        address: &'a Address,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+        async move {
+            let options = SessionOptions::new(Purpose::Probe, self.node);
+            let session = Session::open(address, &self.account, &options).await;
+            let mut session = session.map_err(|error| error.to_string())?;
+            let sets = session.run(sql, READ).await;
+            session.close().await;
+            let sets = sets.map_err(|error| error.to_string())?;
+            Ok(sets.last().and_then(|set| set.first()).map_or_else(Vec::new, |row| row.values().to_vec()))
+        }
+        .boxed()
+    }
+
+    fn prepare(&self, target: &Target) {
+        self.executor.prepare(target);
+    }
+
+    fn forget(&self, server: &ServerId) {
+        self.executor.forget(server);
+        self.executor.inherited().forget(server);
+    }
+
+    fn drop_all(&self) {
+        self.executor.drop_all();
+    }
+
+    fn drop_busy(&self) {
+        self.executor.drop_busy();
+    }
+
+    fn set_nodes(&self, nodes: Vec<u64>) {
+        self.executor.set_nodes(nodes);
+    }
+
+    fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+        let (executor, target) = (self.executor.clone(), target.clone());
+        async move { executor.open(&target, deadline).await }.boxed()
+    }
+
+    fn only_observed(&self) -> bool {
+        self.only_observed
+    }
+
+    fn run(&self, permit: Permit, step: Step, deadline: Duration) -> BoxFuture<'static, StepEnd> {
+        if self.only_observed && step.action.changes() {
+            return ready(StepEnd::Refused { why: Refusal::OnlyObserves.to_string() }).boxed();
+        }
+        let executor = self.executor.clone();
+        async move { executor.run(&permit, &step, deadline).await }.boxed()
+    }
+}
+
+/// One server's prober, together with its inspector and heartbeat reader.
+struct Watched {
+    probe: ProbeHandle,
+    inspector: Inspector,
+    beats: Option<BeatReader>,
+    account: Arc<Account>,
+    node: u64,
+    target: ProbeTarget,
+    events: mpsc::Sender<ProbeEvent>,
+}
+
+impl Probe for Watched {
+    fn urgent(&self, bound: Duration) -> oneshot::Receiver<ProbeEvent> {
+        self.probe.urgent(bound)
+    }
+
+    fn reprobe(&self) {
+        self.probe.reprobe();
+    }
+
+    fn inventory_now(&self) {
+        self.probe.inventory_now();
+        self.inspector.now();
+    }
+
+    fn inventory_without_inspection(&self) {
+        self.probe.inventory_now();
+    }
+
+    fn set(&self, settings: ProbeSettings) {
+        self.inspector.set(settings.inventory_interval);
+        self.probe.set(settings);
+    }
+
+    fn discard(&self) {
+        self.probe.discard();
+    }
+
+    fn measure(&mut self, by: Option<&LagSource>) {
+        self.beats = by.map(|source| {
+            let (account, target) = (self.account.clone(), self.target.clone());
+            BeatReader::start(account, self.node, target, source.clone(), self.events.clone())
+        });
+    }
+}

@@ -1,0 +1,124 @@
+//! Runs the hooks that the policy requires before a change. The leader task schedules those of an automatic
+//! failover itself (`leader::hooks`), so that its loop never waits for one.
+
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt as _};
+
+use super::{context::Tools, group::SELF, ports::Said};
+use crate::{
+    core::{
+        publish::pre_hooks::{self, Occasion},
+        refusal::Refusal,
+        replicated::{Change, Command, EventKind, Outcome, State, state::DESIRED_STATE_LEVEL},
+        structure::Cluster,
+    },
+    model::{
+        server::ClusterId,
+        sinks::{ChangeKind, PreHook, Unanswered},
+    },
+};
+
+/// Runs the pre-hooks of a change that is about to be proposed, in order, and returns the first veto.
+///
+/// No hook runs for a change that the state would refuse: a hook that fences must not stop a primary which then is not replaced.
+pub async fn before(context: &Tools, term: u64, change: &Change) -> Result<(), Refusal> {
+    let Some((id, occasion)) = Occasion::of(change) else { return Ok(()) };
+    let Some(cluster) = context.read(|state| state.clusters.get(id).cloned()) else { return Ok(()) };
+    if context.ports.servers.only_observed() {
+        return Ok(());
+    }
+    let repairs = (occasion.kind == ChangeKind::IntermediateSource).then(|| occasion.detection());
+    if let Some(note) = repairs.as_ref().and_then(|detection| detection_event(context, &cluster, detection)) {
+        commit(context, term, note).await;
+    }
+    let mut hooks = Vec::new();
+    for occasion in repairs.iter().chain([&occasion]) {
+        let selected = context.read(|state| pre_hooks::selected(state, id, occasion.kind));
+        hooks.extend(selected.into_iter().map(|hook| (hook, occasion)));
+    }
+    if !hooks.is_empty() {
+        context.read(|state| dry_run(state, change, context.node_id(), term))?;
+    }
+    for (hook, occasion) in hooks {
+        let result = run(context, &hook, &cluster, occasion).await;
+        if let Some(alert) = judge(&hook, occasion.kind, id, result)? {
+            commit(context, term, alert).await;
+        }
+    }
+    Ok(())
+}
+
+fn dry_run(state: &State, change: &Change, node: u64, term: u64) -> Result<(), Refusal> {
+    let (at_ms, by, change) = (state.log_time_ms, SELF.to_owned(), change.clone());
+    let command = Command { at_ms, wall_ms: 0, node, term, by, request_id: None, change };
+    match state.clone().apply(u64::MAX, &command) {
+        Outcome::Refused(refusal) => Err(refusal),
+        _ => Ok(()),
+    }
+}
+
+async fn commit(context: &Tools, term: u64, note: Change) {
+    if let Err(error) = context.group.propose(term, note, SELF, None).await {
+        tracing::info!(%error, "could not commit the event about a pre-hook");
+    }
+}
+
+/// Returns the `failure_detected` event, if a sink selects it. Otherwise it would only lengthen the failover.
+pub fn detection_event(context: &Tools, cluster: &Cluster, detection: &Occasion) -> Option<Change> {
+    let kind = EventKind::FailureDetected;
+    let is_selected = context.read(|state| {
+        state.feature_level >= DESIRED_STATE_LEVEL
+            && state.policy.sinks.values().any(|sink| sink.events.contains(&kind.name()))
+    });
+    is_selected.then(|| Change::Note {
+        kind,
+        cluster: Some(cluster.id.clone()),
+        server: detection.address(cluster),
+        text: detection.text(cluster),
+    })
+}
+
+/// Runs one hook within its timeout.
+pub fn run(
+    context: &Tools,
+    hook: &PreHook,
+    cluster: &Cluster,
+    occasion: &Occasion,
+) -> BoxFuture<'static, Said> {
+    let host = &context.ports.host;
+    let input = context.read(|state| occasion.input(state, cluster, host.wall_ms()));
+    tracing::info!(cluster = %cluster.id, command = hook.command, event = input.event.kind, "running a pre-hook");
+    let (context, running, timeout_ms) = (context.clone(), host.ask(&hook.command, input), hook.timeout_ms);
+    async move {
+        let result = context.within(Duration::from_millis(timeout_ms), running).await;
+        result.unwrap_or_else(|| Said::Nothing(format!("timed out after {timeout_ms} ms")))
+    }
+    .boxed()
+}
+
+/// Returns the veto of a hook, or else the alert to record if the change continues although the hook failed.
+pub fn judge(
+    hook: &PreHook,
+    kind: ChangeKind,
+    cluster: &ClusterId,
+    result: Said,
+) -> Result<Option<Change>, Refusal> {
+    let command = &hook.command;
+    let veto = |why| Err(Refusal::Vetoed { by: command.clone(), why });
+    let text = match result {
+        Said::Yes => return Ok(None),
+        Said::No(why) | Said::Nothing(why) if kind == ChangeKind::Detection => {
+            format!("detection hook `{command}` failed: {why}")
+        }
+        Said::No(why) => return veto(why),
+        Said::Nothing(why) if hook.unanswered == Unanswered::Refuse => {
+            return veto(format!("{why}, and the policy refuses the change when a hook gives no result"));
+        }
+        Said::Nothing(why) => {
+            format!("pre-hook `{command}` gave no result: {why}; the policy allows the change to continue")
+        }
+    };
+    tracing::warn!(%cluster, "{text}");
+    Ok(Some(Change::Note { kind: EventKind::Alert, cluster: Some(cluster.clone()), server: None, text }))
+}

@@ -1,0 +1,156 @@
+//! Delivers events to the sinks (hooks, webhooks and stores) while this node is the leader. Each sink has its
+//! own task, so one that hangs delays no other. Each delivery is committed, so the next leader continues
+//! where this one stopped.
+
+mod deliveries;
+mod endpoints;
+mod store_sync;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::future::{self, BoxFuture, FutureExt as _};
+use tokio::task::JoinHandle;
+
+use self::deliveries::Deliveries;
+pub use self::endpoints::Outlets;
+use super::{context::Tools, group::SELF};
+use crate::{
+    core::{
+        publish::Next,
+        replicated::{Change, command::Told},
+    },
+    model::{
+        server::ClusterId,
+        sinks::{Destination, EventId, Primary, Sink},
+    },
+    publish::DeliveryError,
+};
+
+/// Delay before a failed commit or read barrier is retried.
+const AGAIN: Duration = Duration::from_millis(500);
+
+/// The transport that delivers events to sinks. Dropping a returned future cancels the delivery.
+pub trait Tell: Send + Sync + 'static {
+    /// Makes one attempt to deliver an event to a sink. The error is a human-readable message.
+    fn tell(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), String>>;
+    /// Delivers an event once, like `tell`. An error also says whether and when a retry can succeed.
+    fn deliver(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), DeliveryError>> {
+        self.tell(sink, next).map(|result| result.map_err(DeliveryError::from)).boxed()
+    }
+    /// Corrects a store's entries for these primaries, even if another program changed them.
+    fn keep(&self, _sink: &Sink, _primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
+        future::ready(Ok(())).boxed()
+    }
+}
+
+/// Starts the publisher task. It is idle while another node is the leader or the policy has no sinks.
+pub fn publish(context: Tools, transport: Arc<dyn Tell>) {
+    let spawner = context.clone();
+    spawner
+        .start(Publisher { tools: context, outlets: transport, at_work: BTreeMap::new(), of: (0, 0) }.run());
+}
+
+struct Publisher {
+    tools: Tools,
+    outlets: Arc<dyn Tell>,
+    at_work: BTreeMap<String, Worker>,
+    /// The term and policy version for which `workers` were started.
+    of: (u64, u64),
+}
+
+/// The delivery task of one sink, which is aborted when this is dropped.
+struct Worker {
+    sink: Sink,
+    _task: OwnedTask,
+}
+
+/// A task that is aborted when this handle is dropped.
+struct OwnedTask(JoinHandle<()>);
+
+impl Drop for OwnedTask {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Publisher {
+    async fn run(mut self) {
+        let mut leadership = self.tools.ports.log.leadership();
+        let mut applied = self.tools.ports.log.applied();
+        loop {
+            let now = *leadership.borrow_and_update();
+            match now.is_leader {
+                true => self.follow_policy(now.term),
+                false => self.at_work.clear(),
+            }
+            let changed = tokio::select! {
+                biased;
+                changed = leadership.changed() => changed,
+                changed = applied.changed(), if now.is_leader => changed,
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn follow_policy(&mut self, term: u64) {
+        let current = (term, self.tools.read(|state| state.policy_version));
+        let before = std::mem::replace(&mut self.of, current);
+        if before == current {
+            return;
+        }
+        // Workers of an earlier term can no longer commit.
+        if before.0 != term {
+            self.at_work.clear();
+        }
+        let sinks = self.tools.read(|state| state.policy.sinks.clone());
+        self.at_work.retain(|name, worker| sinks.get(name) == Some(&worker.sink));
+        for (name, sink) in sinks {
+            if !self.at_work.contains_key(&name) {
+                let sender = Teller {
+                    tools: self.tools.clone(),
+                    outlets: self.outlets.clone(),
+                    name: name.clone(),
+                    sink: sink.clone(),
+                    term,
+                };
+                let task = OwnedTask(self.tools.start(sender.run()));
+                self.at_work.insert(name, Worker { sink, _task: task });
+            }
+        }
+    }
+}
+
+/// Delivers events to one sink during one term.
+#[derive(Clone)]
+struct Teller {
+    tools: Tools,
+    outlets: Arc<dyn Tell>,
+    name: String,
+    sink: Sink,
+    term: u64,
+}
+
+impl Teller {
+    async fn run(self) {
+        // The previous leader's deliveries are known only after all entries of earlier terms are applied.
+        while self.tools.ports.log.read_barrier().await.is_err() {
+            self.tools.sleep(AGAIN).await;
+        }
+        match self.sink.to {
+            Destination::Store(_) => store_sync::run(self).await,
+            _ => Deliveries::new(self).run().await,
+        }
+    }
+
+    /// Commits a delivery status, retrying until it succeeds or the task is aborted at the end of the term.
+    async fn record(&self, event: EventId, cluster: Option<ClusterId>, status: Told) {
+        let sink = self.name.clone();
+        let change = Change::RecordTold { sink, event, cluster, told: status };
+        while let Err(error) = self.tools.group.propose(self.term, change.clone(), SELF, None).await {
+            tracing::debug!(sink = self.name, %event, %error, "could not commit the delivery status of an event; will retry");
+            self.tools.sleep(AGAIN).await;
+        }
+    }
+}

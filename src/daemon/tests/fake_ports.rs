@@ -1,0 +1,518 @@
+//! Fake ports for node 1 of three. The state machine is the real one, commands are applied as soon as they
+//! are proposed, other nodes never respond, and most steps never finish. Steps are recorded together with
+//! whether this node owned their recovery.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::future::{self, BoxFuture, FutureExt as _};
+use tokio::{
+    sync::{Notify, mpsc, oneshot, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    core::{
+        analysis::{Verdict, repairable::Ailing},
+        plan::watermarks::Marks,
+        publish::Next,
+        replicated::{
+            Change, Command, Course, EventKind, Kind, Outcome, Recovery, State, command::StartRecovery,
+        },
+        samples,
+        step::{Step, StepEnd, StepReport},
+        structure::Target,
+    },
+    daemon::ports::{Delegation, Host, Judged, Log, Peers, Ports, Probe, Said, Servers, Stamp},
+    executor::Permit,
+    model::{
+        address::Address,
+        facts::ServerFacts,
+        server::{ClusterId, Flavor, ServerId},
+    },
+    probe::{ProbeEvent, ProbeSettings, ProbeTarget},
+    raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, ReadError},
+    session,
+};
+
+/// The id of the node under test.
+pub const ME: u64 = 1;
+/// How long a test waits for an expected event, in virtual time.
+const DEADLINE: Duration = Duration::from_secs(30);
+
+/// The state behind the fake ports, which tests control and inspect.
+pub struct World {
+    state: Mutex<State>,
+    leadership: watch::Sender<Leadership>,
+    applied: watch::Sender<u64>,
+    /// The name of the commands that block until they are released.
+    held: Mutex<Option<&'static str>>,
+    let_go: Notify,
+    /// The name of the commands whose proposal fails with an unknown outcome.
+    lost: Mutex<Option<&'static str>>,
+    /// A command that another node commits right after the next command with the given name, or at the next
+    /// read barrier.
+    behind: Mutex<Option<(&'static str, Command)>>,
+    /// Each step or driver started for a recovery, such as `drain of 11 in term 1`, and whether this node
+    /// owned the recovery then.
+    begun: Mutex<Vec<(String, bool)>>,
+    /// The names of the steps that this node ran itself.
+    ran: Mutex<Vec<String>>,
+    news: Notify,
+    opens_anew: Mutex<bool>,
+    /// Whether the process has stalled unnoticed. The next step of an operation detects it.
+    paused: AtomicBool,
+    woke: Mutex<Option<Instant>>,
+    named: AtomicU64,
+    began: Instant,
+    suspended_ms: AtomicU64,
+    /// The result of every hook. With `None`, hooks never finish.
+    pub says: Mutex<Option<Said>>,
+    /// The commands that were run as pre-hooks, in order.
+    pub hooks_run: Mutex<Vec<String>>,
+}
+
+impl World {
+    /// Creates ports in which node 1 is the leader in term 1, with one healthy cluster of four servers.
+    pub fn new() -> Arc<Self> {
+        let voters = (1..=3).map(|n| (n, format!("i{n}"))).collect();
+        let mut state = State { voters, ..State::default() };
+        let cluster = samples::cluster(Flavor::MySql, 4);
+        state.clusters.insert(cluster.id.clone(), cluster);
+        let world = Self {
+            state: Mutex::new(state),
+            leadership: watch::channel(Leadership::default()).0,
+            applied: watch::channel(10).0,
+            held: Mutex::new(None),
+            let_go: Notify::new(),
+            lost: Mutex::new(None),
+            behind: Mutex::new(None),
+            begun: Mutex::new(Vec::new()),
+            ran: Mutex::new(Vec::new()),
+            news: Notify::new(),
+            opens_anew: Mutex::new(false),
+            paused: AtomicBool::new(false),
+            woke: Mutex::new(None),
+            named: AtomicU64::new(0),
+            began: Instant::now(),
+            suspended_ms: AtomicU64::new(0),
+            says: Mutex::new(None),
+            hooks_run: Mutex::default(),
+        };
+        world.leads_in(1);
+        Arc::new(world)
+    }
+
+    pub fn ports(self: &Arc<Self>) -> Ports {
+        Ports { log: self.clone(), peers: self.clone(), servers: self.clone(), host: self.clone() }
+    }
+
+    /// Makes this node the leader in `term`.
+    pub fn leads_in(&self, term: u64) {
+        self.led_by(ME, term);
+    }
+
+    /// Makes `node` the leader in `term`.
+    pub fn led_by(&self, node: u64, term: u64) {
+        self.leadership.send_replace(Leadership { term, leader: Some(node), is_leader: node == ME });
+    }
+
+    /// Simulates a suspension of the machine.
+    pub fn was_suspended(&self, for_ms: u64) {
+        self.suspended_ms.fetch_add(for_ms, Ordering::Relaxed);
+    }
+
+    /// Makes every step open a new session, which takes a moment.
+    pub fn opens_anew(&self) {
+        *lock(&self.opens_anew) = true;
+    }
+
+    /// Simulates a stall that invalidates the next step's permit.
+    pub fn pauses(&self) {
+        self.paused.store(true, Ordering::Relaxed);
+    }
+
+    /// Blocks commands with this name before they are applied.
+    pub fn hold(&self, name: &'static str) {
+        *lock(&self.held) = Some(name);
+    }
+
+    /// Makes proposals of commands with this name fail with an unknown outcome.
+    pub fn lose(&self, name: &'static str) {
+        *lock(&self.lost) = Some(name);
+    }
+
+    /// Ends the effect of `hold` and `lose`.
+    pub fn let_go(&self) {
+        *lock(&self.held) = None;
+        *lock(&self.lost) = None;
+        self.let_go.notify_waiters();
+    }
+
+    /// Makes node 2 commit `change` in term 2 right after the next command called `name`, before its proposer
+    /// gets the result. With the name `read_barrier`, it commits before the next barrier returns.
+    pub fn commit_behind(&self, name: &'static str, change: Change) {
+        *lock(&self.behind) = Some((name, command(2, 2, change)));
+    }
+
+    /// Applies a change as the current leader and returns its outcome.
+    pub fn commit(&self, change: Change) -> Outcome {
+        let Leadership { leader, term, .. } = *self.leadership.borrow();
+        self.apply(&command(leader.expect("there is a leader"), term, change))
+    }
+
+    /// Returns everything started for recoveries so far, and the part of it for recoveries that this node did
+    /// not own.
+    pub fn begun(&self) -> (Vec<String>, Vec<String>) {
+        let begun = lock(&self.begun);
+        let foreign = begun.iter().filter(|(_, is_owned)| !is_owned);
+        (
+            begun.iter().map(|(what, _)| what.clone()).collect(),
+            foreign.map(|(what, _)| what.clone()).collect(),
+        )
+    }
+
+    /// Returns the names of the steps that this node ran.
+    pub fn ran(&self) -> Vec<String> {
+        lock(&self.ran).clone()
+    }
+
+    /// Waits until a step or driver has started whose description begins with `what`.
+    pub async fn sees(&self, what: &str) {
+        let seen = async {
+            loop {
+                let notified = self.news.notified();
+                if self.begun().0.iter().any(|begun| begun.starts_with(what)) {
+                    return;
+                }
+                notified.await;
+            }
+        };
+        let in_time = timeout(DEADLINE, seen).await;
+        assert!(in_time.is_ok(), "no {what} in {:?}", self.begun().0);
+    }
+
+    /// Returns the texts of the refusal events in the audit log.
+    pub fn refusals(&self) -> Vec<String> {
+        let state = lock(&self.state);
+        let refused = state.audit.iter().filter(|entry| entry.kind == EventKind::RecoveryRefused);
+        refused.map(|entry| entry.text.clone()).collect()
+    }
+
+    /// Returns an operation's status.
+    pub fn course(&self, id: u64) -> Course {
+        lock(&self.state).operations[&id].course.clone()
+    }
+
+    /// Waits until an operation has ended, and returns its status.
+    pub async fn ended(&self, id: u64) -> Course {
+        let mut applied = self.applied.subscribe();
+        let over = applied.wait_for(|_| self.course(id).ended());
+        assert!(matches!(timeout(DEADLINE, over).await, Ok(Ok(_))), "{:?}", self.course(id));
+        self.course(id)
+    }
+
+    /// Returns the id of the cluster's active recovery.
+    pub fn running(&self) -> Option<u64> {
+        lock(&self.state).clusters.values().find_map(|cluster| cluster.slot)
+    }
+
+    pub fn recovery(&self, id: u64) -> Recovery {
+        lock(&self.state).recoveries[&id].clone()
+    }
+
+    fn apply(&self, command: &Command) -> Outcome {
+        let mut state = lock(&self.state);
+        let index = *self.applied.borrow() + 1;
+        let outcome = state.apply(index, command);
+        drop(state);
+        self.applied.send_replace(index);
+        outcome
+    }
+
+    fn overtaken(&self, at: &'static str) {
+        let injected = lock(&self.behind).take_if(|(name, _)| *name == at);
+        if let Some((_, command)) = injected {
+            self.apply(&command);
+        }
+    }
+
+    fn note(&self, what: &str, recovery: u64, term: u64) {
+        let is_owned = lock(&self.state).recoveries.get(&recovery).is_some_and(|r| r.driven_by(ME, term));
+        lock(&self.begun).push((format!("{what} of {recovery} in term {term}"), is_owned));
+        self.news.notify_waiters();
+    }
+}
+
+/// Returns a command that starts a recovery of the sample cluster.
+pub fn start(kind: Kind) -> StartRecovery {
+    let cluster = samples::cluster(Flavor::MySql, 4);
+    let evidence = if kind == Kind::Failover { vec![samples::dead(1), samples::dead(2)] } else { vec![] };
+    StartRecovery {
+        kind,
+        cluster: cluster.id.clone(),
+        class: crate::core::analysis::Class::Primary,
+        code: None,
+        epoch: cluster.epoch,
+        generation: cluster.generation,
+        subject: samples::id(1),
+        evidence,
+        revoked: crate::core::plan::revoked::of(&cluster, |_| false),
+        semi_sync: None,
+        waived: vec![],
+        to: None,
+        kill_writers: false,
+    }
+}
+
+fn command(node: u64, term: u64, change: Change) -> Command {
+    Command { at_ms: 1_000, wall_ms: 0, node, term, by: "t".into(), request_id: None, change }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("the mutex is not poisoned")
+}
+
+impl Log for World {
+    fn node_id(&self) -> u64 {
+        ME
+    }
+
+    fn incarnation(&self) -> &str {
+        "i1"
+    }
+
+    fn look(&self, reader: &mut dyn FnMut(&State)) {
+        reader(&lock(&self.state));
+    }
+
+    fn applied(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
+    fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
+    }
+
+    fn membership(&self) -> Membership {
+        let voters = BTreeSet::from([1, 2, 3]);
+        let nodes = voters.iter().map(|node| (*node, NodeInfo::default())).collect();
+        Membership { voters, nodes, ..Membership::default() }
+    }
+
+    fn propose(&self, term: u64, command: Command) -> BoxFuture<'_, Result<Committed, ProposeError>> {
+        async move {
+            let name = command.change.name();
+            loop {
+                let let_go = self.let_go.notified();
+                if *lock(&self.held) != Some(name) {
+                    break;
+                }
+                let_go.await;
+            }
+            if self.leadership.borrow().term != term {
+                return Err(ProposeError::NotLeader { leader: None });
+            }
+            if *lock(&self.lost) == Some(name) {
+                return Err(ProposeError::Unknown { what: "the majority is gone".into() });
+            }
+            let outcome = self.apply(&command);
+            let index = *self.applied.borrow();
+            self.overtaken(name);
+            Ok(Committed { index, term, outcome })
+        }
+        .boxed()
+    }
+
+    fn read_barrier(&self) -> BoxFuture<'_, Result<u64, ReadError>> {
+        self.overtaken("read_barrier");
+        future::ready(Ok(*self.applied.borrow())).boxed()
+    }
+}
+
+/// Every request to another node fails.
+impl Peers for World {
+    fn report(
+        &self,
+        _node: u64,
+        _verdict: Verdict,
+        _judged: Option<Judged>,
+    ) -> BoxFuture<'static, Result<Option<Stamp>, String>> {
+        silence()
+    }
+
+    fn urgent(
+        &self,
+        _node: u64,
+        _cluster: ClusterId,
+        _bound_ms: u64,
+    ) -> BoxFuture<'static, Result<Verdict, String>> {
+        silence()
+    }
+
+    fn delegate(&self, _node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, String>> {
+        self.note(delegation.step.action.name(), delegation.recovery, delegation.term);
+        silence()
+    }
+
+    fn marks(&self, _node: u64, _cluster: ClusterId) -> BoxFuture<'static, Result<Marks, String>> {
+        silence()
+    }
+
+    fn ailing(&self, _node: u64, _cluster: ClusterId) -> BoxFuture<'static, Result<Ailing, String>> {
+        silence()
+    }
+
+    fn level(&self, _node: u64) -> BoxFuture<'static, Result<u32, String>> {
+        silence()
+    }
+
+    fn submit(
+        &self,
+        _node: u64,
+        _change: Change,
+        _by: String,
+        _request_id: Option<String>,
+    ) -> BoxFuture<'static, Result<(u64, Outcome), String>> {
+        silence()
+    }
+}
+
+fn silence<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
+    future::ready(Err("no answer".to_owned())).boxed()
+}
+
+/// Probes return nothing. Stopping a receiver succeeds at once, a fence is refused, and other recovery steps
+/// never finish.
+impl Servers for World {
+    fn watch(
+        &self,
+        _target: ProbeTarget,
+        _settings: ProbeSettings,
+        _events: mpsc::Sender<ProbeEvent>,
+    ) -> Box<dyn Probe> {
+        Box::new(NoProbe)
+    }
+
+    fn read(&self, _address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>> {
+        future::pending().boxed()
+    }
+
+    fn prepare(&self, _target: &Target) {}
+
+    fn forget(&self, _server: &ServerId) {}
+
+    fn drop_all(&self) {}
+
+    fn drop_busy(&self) {}
+
+    /// Records the start of a driver, which calls this first.
+    fn set_nodes(&self, _nodes: Vec<u64>) {
+        self.note("driver", self.running().expect("a recovery is running"), self.leadership.borrow().term);
+    }
+
+    fn open(&self, _target: &Target, _deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+        match *lock(&self.opens_anew) {
+            // The session is old enough for every permit to cover it.
+            false => future::ready(Ok(Instant::now() - Duration::from_secs(1))).boxed(),
+            true => async {
+                sleep(Duration::from_millis(1)).await;
+                Ok(Instant::now())
+            }
+            .boxed(),
+        }
+    }
+
+    fn run(&self, permit: Permit, step: Step, _deadline: Duration) -> BoxFuture<'static, StepEnd> {
+        let name = step.action.name();
+        lock(&self.ran).push(name.to_owned());
+        if permit.recovery.starts_with("operation") {
+            let end = match self.paused.swap(false, Ordering::Relaxed) {
+                true => {
+                    *lock(&self.woke) = Some(Instant::now() + Duration::from_millis(1));
+                    StepEnd::Refused { why: "this node paused".into() }
+                }
+                false => StepEnd::Done(StepReport::default()),
+            };
+            return future::ready(end).boxed();
+        }
+        self.note(name, permit.recovery.parse().expect("a recovery's permit"), permit.term);
+        match name {
+            "stop_receiver" => future::ready(revoked(&step)).boxed(),
+            "fence" => future::ready(StepEnd::Refused { why: "nothing listens there".into() }).boxed(),
+            _ => future::pending().boxed(),
+        }
+    }
+}
+
+fn revoked(step: &Step) -> StepEnd {
+    use crate::model::facts::Receiver;
+    let replica = (2..=4).find(|n| samples::id(*n) == step.target.server).expect("a replica");
+    let mut facts = samples::facts(Flavor::MySql, replica);
+    facts.channels.iter_mut().for_each(|channel| channel.receiver = Receiver::Stopped);
+    StepEnd::Done(StepReport { facts: Some(Box::new(facts)), ..StepReport::default() })
+}
+
+struct NoProbe;
+
+impl Probe for NoProbe {
+    fn urgent(&self, _bound: Duration) -> oneshot::Receiver<ProbeEvent> {
+        oneshot::channel().1
+    }
+
+    fn reprobe(&self) {}
+
+    fn inventory_now(&self) {}
+
+    fn set(&self, _settings: ProbeSettings) {}
+
+    fn discard(&self) {}
+}
+
+impl Host for World {
+    fn now_ms(&self) -> u64 {
+        self.began.elapsed().as_millis() as u64 + 1_000
+    }
+
+    fn boottime_ms(&self) -> u64 {
+        self.now_ms() + self.suspended_ms.load(Ordering::Relaxed)
+    }
+
+    fn wall_ms(&self) -> u64 {
+        0
+    }
+
+    fn unique(&self) -> String {
+        format!("unique {}", self.named.fetch_add(1, Ordering::Relaxed))
+    }
+
+    fn pauses(&self) -> watch::Receiver<u64> {
+        watch::channel(0).1
+    }
+
+    fn ran_since(&self, since: Instant) -> bool {
+        lock(&self.woke).is_none_or(|woke| woke <= since)
+    }
+
+    fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(pause))
+    }
+
+    fn ask(&self, program: &str, _question: Next) -> BoxFuture<'static, Said> {
+        lock(&self.hooks_run).push(program.to_owned());
+        match lock(&self.says).clone() {
+            Some(result) => Box::pin(std::future::ready(result)),
+            None => Box::pin(std::future::pending()),
+        }
+    }
+
+    fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        task
+    }
+}

@@ -1,0 +1,37 @@
+//! Tests of the leader's execution of operations.
+
+use super::fake_ports::World;
+use crate::{
+    core::{
+        replicated::{Change, Course, Deed, Job, Outcome, command::StartOperation, state::FEATURE_LEVEL},
+        samples,
+        step::Chore,
+    },
+    daemon::actors,
+    model::server::{ClusterId, Flavor},
+};
+
+/// A stall of this node is not a failure of the server, so the step is retried.
+#[tokio::test(start_paused = true)]
+async fn a_pause_of_this_node_takes_nothing_back() {
+    let world = World::new();
+    let _actors = actors::start(world.ports());
+    world.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
+    world.pauses();
+    let chore = |acks| Chore::WaitForAcks { acks };
+    let deed = Deed::Tend { chore: chore(0), back: Some(chore(1)) };
+    let started = world.commit(Change::StartOperation(Box::new(StartOperation {
+        cluster: ClusterId("c".into()),
+        epoch: samples::cluster(Flavor::MySql, 4).epoch,
+        wish: "switch semi-sync off".into(),
+        stages: vec![vec![Job { server: samples::id(1), deed }]],
+        through: [].into(),
+        drained: [].into(),
+        each: false,
+        agreed: Vec::new(),
+    })));
+    let Outcome::Done { id, .. } = started else { panic!("not started: {started:?}") };
+    let status = world.ended(id).await;
+    assert!(matches!(status, Course::Done), "{status:?}");
+    assert_eq!(world.ran().iter().filter(|step| *step == "tend").count(), 2);
+}

@@ -1,0 +1,179 @@
+//! Tests that a refused failover is reported once, even if the first commit of the event fails, and tests of
+//! pre-hooks.
+
+use tokio::time::{Duration, sleep};
+
+use super::test_leader::Night;
+use crate::{
+    core::{
+        analysis::{Finding, Verdict},
+        replicated::{Change, Ending, Outcome},
+        samples,
+    },
+    daemon::ports::Said,
+    model::{policy::Policy, server::Flavor},
+};
+
+/// A leader to which nodes 2 and 3 repeatedly report a dead primary.
+struct Told {
+    night: Night,
+    sequence: u64,
+}
+
+impl Told {
+    fn new() -> Self {
+        Self { night: Night::new(), sequence: 1 }
+    }
+
+    fn automatic(&self, enabled: bool) {
+        let cluster = Some(samples::cluster(Flavor::MySql, 4).id);
+        let done = self.night.world.commit(Change::SetRecoveries { cluster, enabled, why: "a test".into() });
+        assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
+    }
+
+    /// Has both nodes report the primary dead for one second of virtual time.
+    async fn said_again(&mut self) {
+        for _ in 0..10 {
+            self.sequence += 1;
+            for node in [2, 3] {
+                self.night.calls_it_dead(node, self.sequence).await;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Has both nodes report `finding` once.
+    async fn both_say(&mut self, finding: Finding) {
+        self.sequence += 1;
+        for node in [2, 3] {
+            let (sequence, finding) = (self.sequence, finding.clone());
+            self.night.says(Verdict { sequence, finding, ..samples::dead(node).verdict }).await;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_refusal_event_is_retried_until_it_is_committed_once() {
+    let mut fixture = Told::new();
+    fixture.automatic(false);
+    fixture.night.world.lose("note");
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals(), Vec::<String>::new());
+    fixture.night.world.let_go();
+    fixture.said_again().await;
+    let refusals = fixture.night.world.refusals();
+    assert!(matches!(&refusals[..], [one] if one.starts_with("RECOVERIES_DISABLED")), "{refusals:?}");
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals(), refusals);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_is_not_repeated_after_a_period_without_probe_results() {
+    let mut fixture = Told::new();
+    fixture.automatic(false);
+    fixture.said_again().await;
+    fixture.both_say(Finding::Blind { why: "no replica answers".into() }).await;
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals().len(), 1);
+    fixture.both_say(Finding::Healthy).await;
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_same_refusal_is_reported_again_after_a_recovery() {
+    let mut fixture = Told::new();
+    fixture.automatic(false);
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals().len(), 1);
+
+    fixture.automatic(true);
+    fixture.said_again().await;
+    let recovery = fixture.night.world.running().expect("a recovery runs");
+    let why = "its primary answers again".to_owned();
+    fixture.night.world.commit(Change::BeginUndo { recovery, why: why.clone(), fence_unknown: false });
+    fixture.automatic(false);
+    let done = fixture.night.world.commit(Change::FinishRecovery {
+        recovery,
+        ending: Ending::Cancelled,
+        reason: why,
+        left_behind: vec![],
+        repointed: vec![],
+        candidate_open: false,
+    });
+    assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
+    fixture.said_again().await;
+    assert_eq!(fixture.night.world.refusals().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_ask_first_hook_can_veto_and_a_timeout_follows_the_policy() {
+    let no = Said::No("exit status: 1: a backup runs".into());
+    for (hook_result, unanswered, begins) in [
+        (Some(Said::Yes), "refuse", true),
+        (Some(no), "go_on", false),
+        (None, "go_on", true),
+        (None, "refuse", false),
+    ] {
+        let mut fixture = Told::new();
+        let first = serde_json::json!({"command": "may-i", "timeout_ms": 500, "unanswered": unanswered});
+        let ask_first = Some(serde_json::from_value(first).unwrap());
+        let policy = Box::new(Policy { ask_first, ..Policy::default() });
+        let version = 1;
+        let done = fixture.night.world.commit(Change::SetPolicy { version, policy });
+        assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
+        *fixture.night.world.says.lock().unwrap() = hook_result.clone();
+        fixture.said_again().await;
+        assert_eq!(fixture.night.world.running().is_some(), begins, "{hook_result:?} {unanswered}");
+        let refusals = fixture.night.world.refusals();
+        let vetoed = refusals.iter().filter(|text| text.starts_with("FAILOVER_VETOED")).count();
+        assert_eq!(vetoed, usize::from(!begins), "{refusals:?}");
+    }
+}
+
+impl Told {
+    fn with_pre_hooks(hook_result: Option<Said>) -> Self {
+        let fixture = Self::new();
+        let hooks = serde_json::json!([
+            {"command": "first"},
+            {"command": "planned", "kinds": ["switchover"]},
+            {"command": "fence"},
+            {"command": "detected", "kinds": ["detection"], "timeout_ms": 50},
+        ]);
+        let policy =
+            Box::new(Policy { pre_hooks: serde_json::from_value(hooks).unwrap(), ..Policy::default() });
+        fixture.night.world.commit(Change::SetPolicy { version: 1, policy });
+        *fixture.night.world.says.lock().unwrap() = hook_result;
+        fixture
+    }
+
+    fn hooks_run(&self) -> Vec<String> {
+        self.night.world.hooks_run.lock().unwrap().clone()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pre_hooks_run_in_order_and_a_veto_or_a_running_hook_holds_the_failover() {
+    for (hook_result, run, begins) in [
+        (Some(Said::Yes), &["detected", "first", "fence"][..], true),
+        (Some(Said::No("exit status: 1".into())), &["detected", "first"], false),
+        (None, &["detected", "first"], false),
+    ] {
+        let mut fixture = Told::with_pre_hooks(hook_result);
+        fixture.said_again().await;
+        assert_eq!(fixture.hooks_run(), run);
+        assert_eq!(fixture.night.world.running().is_some(), begins);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn detection_hooks_run_once_per_failure_even_with_recoveries_off() {
+    let mut fixture = Told::with_pre_hooks(Some(Said::Yes));
+    fixture.automatic(false);
+    fixture.said_again().await;
+    assert_eq!(fixture.hooks_run(), ["detected"]);
+    fixture.both_say(Finding::Healthy).await;
+    fixture.said_again().await;
+    assert_eq!(fixture.hooks_run(), ["detected", "detected"]);
+}

@@ -1,0 +1,89 @@
+//! Writes the ownership markers: tables in the `quorate` schema that say which group manages a cluster.
+
+use super::verify;
+use crate::{
+    core::step::StepEnd,
+    executor::{
+        batch::{Run, done},
+        write_probe,
+    },
+    model::{
+        facts::{Channel, Receiver, ServerFacts},
+        ownership::Claim,
+        server::Flavor,
+    },
+    session::literal,
+};
+
+/// Creates the marker `claim` and drops those in `instead_of`. Every statement also succeeds on a replica
+/// that lacks the schema or already has the table.
+pub(super) async fn mark(
+    run: &mut Run<'_>,
+    claim: Option<&Claim>,
+    instead_of: &[Claim],
+) -> Result<StepEnd, StepEnd> {
+    let facts = run.facts().await?;
+    if !facts.writable() || is_replica(run, &facts).await? {
+        return Err(run.refuse("ownership markers can only be written on a writable primary"));
+    }
+    let statements = statements(&run.options.group, claim, instead_of).map_err(|why| run.refuse(why))?;
+    Ok(done(run.change_all(&statements).await?))
+}
+
+/// Returns whether the server receives from a source that is not its own replica. A primary may have a stopped channel, or a
+/// co-primary.
+async fn is_replica(run: &mut Run<'_>, facts: &ServerFacts) -> Result<bool, StepEnd> {
+    let receiving: Vec<&Channel> =
+        facts.channels.iter().filter(|c| c.receiver != Receiver::Stopped).collect();
+    if receiving.is_empty() {
+        return Ok(false);
+    }
+    let has_new_syntax = run.flavor() == Flavor::MySql && facts.version.at_least((8, 0, 22));
+    let result = run.ask(if has_new_syntax { "SHOW REPLICAS" } else { "SHOW SLAVE HOSTS" }).await?;
+    let rows = result.iter().flat_map(|set| set.rows());
+    let replicas: Vec<u32> = rows.filter_map(|row| row.number("server_id")).collect();
+    Ok(receiving.iter().any(|channel| channel.source_server_id.is_none_or(|id| !replicas.contains(&id))))
+}
+
+/// Returns the statements. The new marker is created before others are dropped: a group that found none in
+/// between would recreate its own, and both groups would manage the cluster.
+fn statements(group: &str, claim: Option<&Claim>, instead_of: &[Claim]) -> Result<Vec<String>, String> {
+    // The table for the test write is created now. Creating it during a failover could wait for a backup's
+    // lock.
+    let mut statements: Vec<String> = verify::CREATE.map(str::to_owned).into();
+    statements.push(write_probe::CREATE_TABLE.to_owned());
+    if let Some(claim) = claim {
+        let table = claim
+            .table()
+            .ok_or_else(|| format!("the cluster id {} cannot be used in a table name", claim.cluster))?;
+        let comment = literal(&format!("Quorate group {group}, {}", claim.says));
+        statements.push(format!(
+            "CREATE TABLE IF NOT EXISTS quorate.`{table}` (nothing TINYINT NOT NULL PRIMARY KEY) COMMENT={comment}"
+        ));
+    }
+    let to_drop = instead_of.iter().filter(|other| !claim.is_some_and(|claim| claim.is(other)));
+    let to_drop = to_drop.filter_map(Claim::table);
+    statements.extend(to_drop.map(|table| format!("DROP TABLE IF EXISTS quorate.`{table}`")));
+    Ok(statements)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::server::ClusterId;
+
+    #[test]
+    fn new_marker_is_created_before_old_ones_are_dropped() {
+        let marker = |group: &str| Claim {
+            group: group.into(),
+            cluster: ClusterId("c-1".into()),
+            says: String::new(),
+        };
+        let (ours, theirs) = (marker("aa"), [marker("bb"), marker("aa"), marker("cc")]);
+        let all = statements("second", Some(&ours), &theirs).unwrap();
+        let marker_statements = all.iter().filter(|statement| statement.contains("in_care_of_"));
+        let verbs: Vec<&str> =
+            marker_statements.filter_map(|statement| statement.split(' ').next()).collect();
+        assert_eq!(verbs, ["CREATE", "DROP", "DROP"]);
+    }
+}

@@ -1,0 +1,98 @@
+//! Detects stalls of this process, such as SIGSTOP or a suspended machine. A stall invalidates all earlier
+//! permits.
+//!
+//! The node's timer loop sends heartbeats. After a stall, a step may reach its next statement before that
+//! loop runs, so the time since the last heartbeat is also checked before every statement.
+
+use std::{
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use rustix::time::{ClockId, clock_gettime};
+use tokio::time::Instant;
+
+use super::NOT_POISONED;
+use crate::mutant::{Mutant, is_injected};
+
+/// The process counts as stalled after this long without a heartbeat: the timer loop's tolerance plus one
+/// interval.
+const STALE: Duration = Duration::from_millis(225);
+
+/// Tracks this process's heartbeats and its last stall.
+#[derive(Debug, Default)]
+pub struct Pulse {
+    /// The time of the last heartbeat by `CLOCK_BOOTTIME`, which keeps running while the machine is
+    /// suspended. 0 before the first one.
+    beaten_ms: AtomicU64,
+    /// The end of the last stall that was detected.
+    woke: Mutex<Option<Instant>>,
+}
+
+impl Pulse {
+    /// Records a heartbeat. `stalled` says that the caller detected a stall since the previous one.
+    pub fn beat(&self, stalled: bool) {
+        self.beat_at(boottime_ms(), stalled);
+    }
+
+    /// Returns the time since the last heartbeat, including any suspension of the machine, or `None` before
+    /// the first one.
+    pub fn since_beat(&self) -> Option<Duration> {
+        let last_ms = self.beaten_ms.load(Ordering::SeqCst);
+        (last_ms != 0).then(|| Duration::from_millis(boottime_ms().saturating_sub(last_ms)))
+    }
+
+    /// Returns whether the process has run without a stall from `since` until now. Without heartbeats, no
+    /// stall is detected.
+    pub fn ran_since(&self, since: Instant) -> bool {
+        self.ran_at(boottime_ms(), since)
+    }
+
+    fn beat_at(&self, now_ms: u64, stalled: bool) {
+        // Stay consistent with any check just before this heartbeat, which would have found a stall.
+        if stalled || self.is_stale(now_ms) {
+            // Record the stall first, because the new heartbeat hides it from `ran_at`.
+            *self.woke.lock().expect(NOT_POISONED) = Some(Instant::now());
+        }
+        self.beaten_ms.store(now_ms, Ordering::SeqCst);
+    }
+
+    fn ran_at(&self, now_ms: u64, since: Instant) -> bool {
+        let ran = !self.is_stale(now_ms)
+            && self.woke.lock().expect(NOT_POISONED).is_none_or(|stall_end| stall_end <= since);
+        ran || is_injected(Mutant::PermitOutlivesPause)
+    }
+
+    fn is_stale(&self, now_ms: u64) -> bool {
+        let last_ms = self.beaten_ms.load(Ordering::SeqCst);
+        last_ms != 0 && now_ms.saturating_sub(last_ms) > STALE.as_millis() as u64
+    }
+}
+
+fn boottime_ms() -> u64 {
+    let time = clock_gettime(ClockId::Boottime);
+    (time.tv_sec as u64).saturating_mul(1_000) + time.tv_nsec as u64 / 1_000_000
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stall_is_detected_before_and_after_the_next_heartbeat() {
+        let (detector, before) = (Pulse::default(), Instant::now());
+        // There has been no heartbeat yet.
+        assert!(detector.ran_at(5_000, before));
+        detector.beat_at(1_000, false);
+        assert!(detector.ran_at(1_225, before));
+        // After a stall, whichever task runs first finds the heartbeat overdue.
+        assert!(!detector.ran_at(1_226, before));
+        detector.beat_at(4_000, true);
+        assert!(!detector.ran_at(4_001, before));
+        // A permit that was confirmed after the stall is valid.
+        assert!(detector.ran_at(4_001, Instant::now()));
+    }
+}

@@ -1,0 +1,177 @@
+//! Endpoints that change a cluster's primary: failovers and switchovers.
+
+use super::{
+    group::{Failed, Group, ask},
+    history, instance,
+    lookup::{self, Server},
+    policy,
+    request::Asked,
+    response::{Answer, Told},
+    wait::{as_now, changed, fulfil},
+};
+use crate::proto::v1::{
+    self as pb, Waiver,
+    arrange_request::{Replicas, Servers, Wish},
+};
+
+/// Handles this module's endpoints. Returns `None` for any other endpoint.
+pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+    let (endpoint, parts) = request.route();
+    let planned = matches!(endpoint, "graceful-master-takeover" | "graceful-master-takeover-auto");
+    let forced = matches!(endpoint, "force-master-failover" | "force-master-takeover");
+    let recover = matches!(endpoint, "recover" | "recover-lite");
+    if !(planned || forced || recover || endpoint == "make-master") {
+        return None;
+    }
+    let pair = |host: &str, port: &str| format!("{host}:{port}");
+    let (cluster, to) = match (endpoint, &parts[..]) {
+        ("make-master", [host, port]) => (pair(host, port), pair(host, port)),
+        ("make-master", _) | ("force-master-takeover", [_] | [_, _]) => return None,
+        (_, [hint]) => ((*hint).to_owned(), String::new()),
+        (_, [host, port]) => (pair(host, port), String::new()),
+        (_, [hint, host, port]) => ((*hint).to_owned(), pair(host, port)),
+        (_, [host, port, target_host, target_port]) => (pair(host, port), pair(target_host, target_port)),
+        _ => return None,
+    };
+    if recover {
+        let skip_hooks = endpoint == "recover-lite" || request.said("skipProcesses") == "true";
+        return Some(recover_server(group, &cluster, &to, skip_hooks).await);
+    }
+    if endpoint == "graceful-master-takeover" && to.is_empty() {
+        return Some(only_replica(group, &cluster).await);
+    }
+    Some(match planned || endpoint == "make-master" {
+        true => switchover(group, &cluster, &to).await,
+        false => {
+            failover(group, (&cluster, &to), &[Waiver::Block, Waiver::Disabled, Waiver::Verdict], false).await
+        }
+    })
+}
+
+/// Recovers a failed server on an operator's request, even if automatic recovery is disabled or blocked.
+async fn recover_server(group: &dyn Group, failed: &str, to: &str, skip_hooks: bool) -> Told {
+    let cluster = lookup::cluster(group, failed).await?;
+    let member = lookup::member(&cluster, failed).map(|at| &cluster.members[at]);
+    if let Some(source) = member.filter(|member| member.server != cluster.primary_server) {
+        return recover_source(group, &cluster, source, to).await;
+    }
+    if skip_hooks && policy::has_hooks(&policy::read(group, &cluster.cluster).await?) {
+        return Err(Failed::invalid(
+            "a failover always runs the hooks in the policy: use `recover`, or remove the hooks first",
+        ));
+    }
+    failover(group, (failed, to), &[Waiver::Block, Waiver::Disabled], true).await
+}
+
+/// Moves the replicas of a dead intermediate source.
+async fn recover_source(group: &dyn Group, cluster: &pb::Cluster, source: &pb::Member, to: &str) -> Told {
+    let of = source.address.clone();
+    if instance::is_fresh(source) || lookup::replicas(cluster, source).next().is_none() {
+        return Err(Failed::invalid(format!(
+            "Recovery not attempted: {of} is neither the primary nor a dead intermediate source"
+        )));
+    }
+    let request = match to {
+        "" => Wish::Drain(Servers { servers: vec![of.clone()] }),
+        to => {
+            let target = lookup::server_at(group, to).await?.address().to_owned();
+            Wish::Replicas(Replicas { of: of.clone(), target, matching: String::new() })
+        }
+    };
+    let operation = fulfil(group, request).await?;
+    let successor = operation.jobs.iter().find(|job| !job.to.is_empty());
+    let successor = successor.ok_or_else(|| Failed::invalid(format!("no replica of {of} was moved")))?;
+    Answer::done(format!("Recovery executed on {of}"), instance::key(&successor.to))
+}
+
+/// Returns the cluster's id and the full address of the requested primary, which is empty if none was
+/// requested.
+async fn resolved(group: &dyn Group, cluster: &str, to: &str) -> Result<(String, String), Failed> {
+    let cluster = lookup::cluster(group, cluster).await?.cluster;
+    let to = match to {
+        "" => String::new(),
+        to => lookup::server_at(group, to).await?.address().to_owned(),
+    };
+    Ok((cluster, to))
+}
+
+/// Switches over to the primary's only replica. With several replicas, only the `-auto` endpoint may choose
+/// one.
+async fn only_replica(group: &dyn Group, cluster: &str) -> Told {
+    let found = lookup::cluster(group, cluster).await?;
+    let primary = found.members.iter().find(|member| member.server == found.primary_server);
+    let replicas: Vec<&str> = primary
+        .map(|primary| lookup::replicas(&found, primary).map(|replica| replica.address.as_str()).collect())
+        .unwrap_or_default();
+    match replicas[..] {
+        [only] => switchover(group, cluster, only).await,
+        _ => Err(Failed::invalid(format!(
+            "GracefulMasterTakeover: target instance not indicated, and {} has {} replicas: name one, or let \
+             graceful-master-takeover-auto choose",
+            found.primary,
+            replicas.len()
+        ))),
+    }
+}
+
+/// Rejects the takeovers that orchestrator rejects, with the wording that scripts match. Unlike `quorate
+/// switchover --to`, this endpoint crosses regions only if the policy allows it.
+async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Result<(), Failed> {
+    let Some(primary) = cluster.members.iter().find(|member| member.server == cluster.primary_server) else {
+        return Ok(());
+    };
+    let target = lookup::member(cluster, to).map(|at| &cluster.members[at]);
+    let message = match target.filter(|target| target.source_server == primary.server) {
+        None => format!("{to} must be directly replicating from the master {}", primary.address),
+        Some(target)
+            if !primary.region.is_empty()
+                && target.region != primary.region
+                && policy::read(group, &cluster.cluster).await?["allow_other_region"] != true =>
+        {
+            format!(
+                "{to} is outside region {}, and policy allow_other_region (PreventCrossRegionMasterFailover) forbids that; \
+             use `quorate switchover --to` to override it",
+                primary.region
+            )
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(Failed::invalid(message))
+}
+
+async fn switchover(group: &dyn Group, cluster: &str, to: &str) -> Told {
+    if !to.is_empty() {
+        may_take_over(group, &lookup::cluster(group, cluster).await?, to).await?;
+    }
+    let (cluster, to) = resolved(group, cluster, to).await?;
+    let started = ask(group, pb::SwitchoverRequest { cluster, to, ..Default::default() }).await?;
+    let record = changed(group, started).await?;
+    Answer::done("graceful-master-takeover: successor promoted", history::recovery(&record))
+}
+
+async fn failover(group: &dyn Group, (cluster, to): (&str, &str), waived: &[Waiver], recover: bool) -> Told {
+    let (cluster, to) = resolved(group, cluster, to).await?;
+    let waive = waived.iter().map(|rule| i32::from(*rule)).collect();
+    let started = ask(group, pb::FailoverRequest { cluster, to, waive, ..Default::default() }).await?;
+    let record = changed(group, started).await?;
+    match recover {
+        true => Answer::done(
+            format!("Recovery executed on {}", record.old_primary),
+            instance::key(&record.new_primary),
+        ),
+        false => Answer::done("Master failed over", history::recovery(&record)),
+    }
+}
+
+/// Handles `take-master` for a direct replica of the primary, which is a switchover.
+pub async fn take_over_from(group: &dyn Group, server: &Server) -> Told {
+    let (cluster, to) = (server.cluster.cluster.clone(), server.address().to_owned());
+    let started = ask(group, pb::SwitchoverRequest { cluster, to: to.clone(), ..Default::default() }).await?;
+    changed(group, started).await?;
+    Answer::done(format!("{to} took its master"), as_now(group, &to).await?)
+}
+
+/// Returns the address for an error message, or a placeholder if no candidate was chosen.
+pub fn or_nobody(address: &str) -> &str {
+    if address.is_empty() { "a new primary" } else { address }
+}

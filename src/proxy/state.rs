@@ -1,0 +1,215 @@
+//! The proxy's shared state: what the nodes have reported about each cluster, and the listeners whose routes
+//! depend on it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use super::{
+    facts::{Known, Reading, Told},
+    listener::Listener,
+    route::Route,
+    spec::To,
+};
+use crate::model::address::Address;
+
+/// The quality of a node's reports, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Seen {
+    /// The node reaches the primary and all replicas.
+    Well,
+    /// The node cannot reach some replicas.
+    Partly,
+    /// The node responds, but is slow, cannot reach the primary, or is behind the other nodes in the Raft
+    /// log.
+    Dimly,
+    /// The node does not respond.
+    Lost,
+}
+
+/// The state shared by watchers and listeners. Clusters are keyed by the name used in the listener's
+/// configuration.
+#[derive(Debug, Default)]
+pub struct Board(Mutex<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    clusters: BTreeMap<String, Known>,
+    listeners: Vec<Arc<Listener>>,
+    nodes: BTreeMap<String, Seen>,
+}
+
+impl Board {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Registers a listener. It receives route updates for as long as it is configured or has connections.
+    pub fn admit(&self, listener: &Arc<Listener>) {
+        let mut inner = self.lock();
+        inner.listeners.retain(|other| Arc::strong_count(other) > 1 || !other.live.is_empty());
+        inner.listeners.push(listener.clone());
+        let cluster = inner.clusters.entry(listener.wish.cluster.clone()).or_default();
+        listener.lead(Route::of(cluster, &listener.wish.to));
+    }
+
+    /// Returns all listeners, including closed ones that still have connections.
+    pub fn listeners(&self) -> Vec<Arc<Listener>> {
+        self.lock().listeners.clone()
+    }
+
+    /// Returns the primary epoch of each cluster.
+    pub fn epochs(&self) -> Vec<(String, u64)> {
+        self.lock().clusters.iter().map(|(name, known)| (name.clone(), known.epoch)).collect()
+    }
+
+    /// Replaces the set of watched nodes. Each counts as unreachable until it responds.
+    pub fn watch(&self, nodes: impl Iterator<Item = String>) {
+        self.lock().nodes = nodes.map(|node| (node, Seen::Lost)).collect();
+    }
+
+    /// Records a node's health. Returns whether the node changed between reachable and unreachable.
+    pub fn see(&self, node: &str, health: Seen) -> bool {
+        let before = self.lock().nodes.insert(node.to_owned(), health).unwrap_or(Seen::Lost);
+        (before == Seen::Lost) != (health == Seen::Lost)
+    }
+
+    /// Prefers the other nodes to one that is slow to respond.
+    pub fn demote(&self, node: &str) {
+        if let Some(health) = self.lock().nodes.get_mut(node) {
+            *health = Seen::Dimly.max(*health);
+        }
+    }
+
+    /// Returns the name and health of each node.
+    pub fn nodes(&self) -> Vec<(String, Seen)> {
+        self.lock().nodes.iter().map(|(node, health)| (node.clone(), *health)).collect()
+    }
+
+    /// Returns whether this is the healthiest node. Ties are broken by name.
+    pub fn is_best(&self, node: &str) -> bool {
+        let inner = self.lock();
+        inner.nodes.iter().min_by_key(|(_, health)| **health).is_some_and(|(best, _)| best == node)
+    }
+
+    /// Returns the names of the clusters that have a listener, or only of those that have a listener for
+    /// replicas.
+    pub fn names(&self, replicas_only: bool) -> Vec<String> {
+        let inner = self.lock();
+        let listeners =
+            inner.listeners.iter().filter(|listener| !replicas_only || listener.wish.to != To::Primary);
+        let mut names: Vec<String> = listeners.map(|listener| listener.wish.cluster.clone()).collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    /// Returns the names, and the ids if they are known, of the clusters that have a listener for the primary.
+    pub fn primary_names_and_ids(&self) -> Vec<String> {
+        let inner = self.lock();
+        let names = inner
+            .listeners
+            .iter()
+            .filter(|listener| listener.wish.to == To::Primary)
+            .map(|listener| &listener.wish.cluster);
+        let ids = names.clone().filter_map(|name| inner.clusters.get(name)).map(|known| &known.cluster);
+        let all: BTreeSet<&String> = names.chain(ids).filter(|name| !name.is_empty()).collect();
+        all.into_iter().cloned().collect()
+    }
+
+    /// Returns whether no request is in flight to the primary of the cluster with this id.
+    pub fn is_drained(&self, cluster: &str) -> bool {
+        let inner = self.lock();
+        let is_of_cluster =
+            |name: &String| inner.clusters.get(name).is_some_and(|known| known.cluster == cluster);
+        let of_primary = inner.listeners.iter().filter(|listener| listener.wish.to == To::Primary);
+        of_primary
+            .filter(|listener| is_of_cluster(&listener.wish.cluster))
+            .all(|listener| listener.live.is_drained())
+    }
+
+    /// Returns the replicas that readers may be routed to, and whether each answers the nodes.
+    pub fn replicas(&self) -> BTreeMap<Address, bool> {
+        let names = self.names(true);
+        let inner = self.lock();
+        let replicas =
+            names.iter().filter_map(|name| inner.clusters.get(name)).flat_map(|known| &known.replicas);
+        replicas
+            .filter(|replica| replica.in_service)
+            .map(|replica| (replica.address.clone(), replica.answers))
+            .collect()
+    }
+
+    /// Records whether the proxy's own probe can reach a replica.
+    pub fn set_unreachable(&self, server: &Address, unreachable: bool) {
+        if unreachable {
+            let has_replica =
+                |_: &str, known: &Known| known.replicas.iter().any(|replica| replica.address == *server);
+            self.change(has_replica, |known| {
+                if known.unreachable.insert(server.clone()) {
+                    tracing::warn!(%server, "the proxy cannot reach this replica");
+                }
+            });
+        } else {
+            self.change(
+                |_, known| known.unreachable.contains(server),
+                |known| {
+                    known.unreachable.remove(server);
+                },
+            );
+        }
+    }
+
+    /// Replaces the replicas that a snapshot's node could not reach with what other nodes reported.
+    pub fn fill_gaps(&self, name: &str, snapshot: &mut Reading) {
+        if let Some(known) = self.lock().clusters.get(name) {
+            known.fill_gaps(snapshot);
+        }
+    }
+
+    /// Returns the configured names that refer to the cluster with this id, or that are not resolved yet.
+    pub fn names_of(&self, cluster: &str) -> Vec<String> {
+        let inner = self.lock();
+        let matching =
+            inner.clusters.iter().filter(|(_, known)| known.cluster.is_empty() || known.cluster == cluster);
+        matching.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the highest known log index and the id of the named cluster.
+    pub fn newest(&self, name: &str) -> (u64, String) {
+        let inner = self.lock();
+        inner.clusters.get(name).map(|known| (known.index, known.cluster.clone())).unwrap_or_default()
+    }
+
+    /// Applies a node's snapshot of the named cluster. Returns whether it was accepted; see [`Known::read`].
+    pub fn read(&self, name: &str, snapshot: &Reading, linearizable_after: Option<u64>) -> bool {
+        let mut accepted = false;
+        self.change(
+            |known_as, _| known_as == name,
+            |known| accepted = known.read(snapshot.clone(), linearizable_after),
+        );
+        accepted
+    }
+
+    /// Applies an event to the cluster with this id.
+    pub fn hear(&self, cluster: &str, index: u64, event: &Told) {
+        self.change(|_, known| known.cluster == cluster, |known| known.hear(index, event.clone()));
+    }
+
+    fn change(&self, selects: impl Fn(&str, &Known) -> bool, mut update: impl FnMut(&mut Known)) {
+        let mut inner = self.lock();
+        let Inner { clusters, listeners, .. } = &mut *inner;
+        for (name, known) in clusters.iter_mut().filter(|(name, known)| selects(name, known)) {
+            let before = (known.epoch, known.primary.clone());
+            update(known);
+            if before != (known.epoch, known.primary.clone()) {
+                let primary = known.primary.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
+                tracing::info!(cluster = name, epoch = known.epoch, %primary, "primary changed");
+            }
+            for listener in listeners.iter().filter(|one| one.wish.cluster == *name) {
+                listener.lead(Route::of(known, &listener.wish.to));
+            }
+        }
+    }
+}

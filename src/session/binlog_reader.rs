@@ -1,0 +1,225 @@
+//! Finds transactions in a server's binlogs, by reading them over the replication protocol.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use mysql_async::{
+    BinlogStreamRequest, Sid,
+    binlog::events::{Event, GtidEvent},
+};
+use tokio::time::{Instant, timeout_at};
+
+use super::{Session, SessionError, literal};
+use crate::model::{
+    binlog_transaction::Written,
+    gtid::GtidSet,
+    server::Flavor,
+    text::{redact_passwords, tame},
+};
+
+/// The base of the `server_id` under which the reader registers as a replica. Real servers use smaller ids.
+const AS_SERVER: u32 = 4_294_900_000;
+/// The maximum number of transactions that are returned.
+const TOLD_MAX: usize = 100;
+/// How many characters of a statement are kept.
+const STATEMENT_MAX: usize = 200;
+/// How many of the newest binlogs are searched on MariaDB, which cannot locate a transaction by its GTID.
+const FILES_MAX: usize = 5;
+
+/// Binlog event type codes.
+const QUERY: u8 = 2;
+const ROTATE: u8 = 4;
+const TABLE_MAP: u8 = 19;
+const GTID: u8 = 33;
+const TAGGED_GTID: u8 = 42;
+const MARIADB_GTID: u8 = 162;
+
+impl Session {
+    /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's
+    /// whole GTID set; it lets a MySQL server skip all other transactions.
+    pub async fn trail(
+        mut self,
+        executed: &GtidSet,
+        wanted: &GtidSet,
+        timeout: Duration,
+    ) -> Result<Vec<Written>, SessionError> {
+        let deadline = Instant::now() + timeout;
+        let files = self.binlog_files(timeout).await;
+        let (file, files) = match self.flavor() {
+            Flavor::MySql => (String::new(), files.unwrap_or_default()),
+            Flavor::MariaDb => {
+                let files = files?;
+                (self.first_file(&files, wanted, timeout).await?, files)
+            }
+        };
+        let mut binlog = file.clone();
+        // Each reader needs its own id, because a server disconnects a replica when another one connects with
+        // the same id.
+        let number = AS_SERVER + self.id().unwrap_or_default() % 60_000;
+        let Some(conn) = self.conn.take() else {
+            return Err(SessionError::Closed("by this node".to_owned()));
+        };
+        let request = BinlogStreamRequest::new(number);
+        let request = request.with_non_blocking().with_filename(file.as_bytes()).with_pos(4);
+        let request = match self.flavor() {
+            Flavor::MySql => request.with_gtid().with_gtid_set(sids(&executed.subtract(wanted))),
+            Flavor::MariaDb => request,
+        };
+        let timed_out = |_| SessionError::Silent { awaited: "binlog", after: timeout };
+        let mut stream = timeout_at(deadline, conn.get_binlog_stream(request)).await.map_err(timed_out)??;
+        let (mut found, mut is_wanted): (Vec<Written>, bool) = (Vec::new(), false);
+        while let Some(event) = timeout_at(deadline, stream.next()).await.map_err(timed_out)? {
+            let event = event?;
+            let (header, data) = (event.header(), event.data());
+            if header.event_type_raw() == ROTATE {
+                // The name follows the position, and may itself be followed by a checksum.
+                let name = data.get(8..).unwrap_or_default();
+                let known = files.iter().rev().find(|file| name.starts_with(file.as_bytes()));
+                binlog = known.cloned().unwrap_or_default();
+            }
+            let gtid = match header.event_type_raw() {
+                TAGGED_GTID => Some(tagged_gtid(&event)?),
+                other => named(other, header.server_id(), data),
+            };
+            if let Some(gtid) = gtid {
+                let name = GtidSet::parse(self.flavor(), &gtid).ok();
+                is_wanted = name.is_some_and(|name| wanted.contains(&name));
+                if is_wanted && found.len() == TOLD_MAX {
+                    break;
+                }
+                let (at_s, server_id) = (header.timestamp(), header.server_id());
+                found.extend(is_wanted.then(|| Written {
+                    gtid,
+                    binlog: binlog.clone(),
+                    at_s,
+                    server_id,
+                    ..Written::default()
+                }));
+                continue;
+            }
+            let Some(transaction) = found.last_mut().filter(|_| is_wanted) else { continue };
+            match header.event_type_raw() {
+                TABLE_MAP => transaction.tables.extend(table(data)),
+                QUERY => take_query(transaction, data),
+                _ => {}
+            }
+        }
+        // The session cannot be used after a binlog dump.
+        self.end.cut();
+        Ok(found)
+    }
+
+    /// Returns the names of the binlogs, oldest first.
+    async fn binlog_files(&mut self, timeout: Duration) -> Result<Vec<String>, SessionError> {
+        let sets = self.run("SHOW BINARY LOGS", timeout).await?;
+        let rows = sets.first().map(|set| set.rows().collect::<Vec<_>>()).unwrap_or_default();
+        Ok(rows.iter().filter_map(|row| row.get("log_name").map(str::to_owned)).collect())
+    }
+
+    /// Returns the newest binlog that starts before all transactions of `wanted`.
+    async fn first_file(
+        &mut self,
+        files: &[String],
+        wanted: &GtidSet,
+        timeout: Duration,
+    ) -> Result<String, SessionError> {
+        // Without this, the server treats the reader as an old replica and omits the GTIDs.
+        self.run("SET @mariadb_slave_capability=4", timeout).await?;
+        let mut last = String::new();
+        for file in files.iter().rev().take(FILES_MAX).cloned() {
+            let sets =
+                self.run(&format!("SELECT BINLOG_GTID_POS({},4) AS place", literal(&file)), timeout).await?;
+            let position = sets.first().and_then(|set| Some(set.first()?.get("place")?.to_owned()));
+            last = file;
+            let before = GtidSet::parse(Flavor::MariaDb, &position.unwrap_or_default());
+            if before.is_ok_and(|before| wanted.subtract(&before) == *wanted) {
+                break;
+            }
+        }
+        Ok(last)
+    }
+}
+
+/// Records the connection and statement of a query event. Its layout is: thread id, execution time, length of
+/// the database name, error code, length of the status variables; then the status variables, the database
+/// name, a zero and the statement.
+fn take_query(transaction: &mut Written, data: &[u8]) {
+    let (Some(thread), Some(database), Some(status)) = (number(data, 0, 4), data.get(8), number(data, 11, 2))
+    else {
+        return;
+    };
+    transaction.connection = u32::try_from(thread).ok();
+    let begins = 13 + status as usize + usize::from(*database) + 1;
+    let statement = String::from_utf8_lossy(data.get(begins..).unwrap_or_default()).into_owned();
+    if !matches!(statement.as_str(), "BEGIN" | "COMMIT") && transaction.statement.is_empty() {
+        transaction.statement = tame(&redact_passwords(&statement), STATEMENT_MAX);
+    }
+}
+
+/// Reads a little-endian number of `bytes` bytes.
+fn number(data: &[u8], at: usize, bytes: usize) -> Option<u64> {
+    let bytes = data.get(at..at + bytes)?;
+    Some(bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
+}
+
+/// Returns the GTID of the transaction that starts with this event, if it is a GTID event.
+fn named(event: u8, server_id: u32, data: &[u8]) -> Option<String> {
+    match event {
+        GTID => {
+            let uuid = uuid::Uuid::from_slice(data.get(1..17)?).ok()?;
+            Some(format!("{uuid}:{}", number(data, 17, 8)?))
+        }
+        MARIADB_GTID => Some(format!("{}-{server_id}-{}", number(data, 8, 4)?, number(data, 0, 8)?)),
+        _ => None,
+    }
+}
+
+/// Returns the `uuid:tag:number` of a tagged transaction (MySQL 8.3 and later).
+fn tagged_gtid(event: &Event) -> Result<String, SessionError> {
+    let unreadable = |error| SessionError::Protocol(format!("a tagged GTID event cannot be read: {error}"));
+    let gtid: GtidEvent = event.read_event().map_err(unreadable)?;
+    let tag = gtid.tag().map(|tag| format!("{tag}:")).unwrap_or_default();
+    Ok(format!("{}:{tag}{}", uuid::Uuid::from_bytes(gtid.sid()), gtid.gno()))
+}
+
+/// Returns `database.table` from a table map event. After the table id and flags, each name has a length
+/// prefix and a trailing zero.
+fn table(data: &[u8]) -> Option<String> {
+    let text = |at: usize| {
+        let length = usize::from(*data.get(at)?);
+        Some((String::from_utf8_lossy(data.get(at + 1..at + 1 + length)?).into_owned(), at + length + 2))
+    };
+    let (database, next) = text(8)?;
+    let (table, _) = text(next)?;
+    Some(tame(&format!("{database}.{table}"), STATEMENT_MAX))
+}
+
+/// Returns a set in the form that the replication protocol uses.
+fn sids(set: &GtidSet) -> Vec<Sid<'static>> {
+    set.to_string().split(',').filter_map(|of_source| of_source.trim().parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_are_read_as_servers_write_them() {
+        let mut gtid = vec![0];
+        gtid.extend([0x3e; 16]);
+        gtid.extend(7_u64.to_le_bytes());
+        assert_eq!(named(GTID, 1, &gtid).as_deref(), Some("3e3e3e3e-3e3e-3e3e-3e3e-3e3e3e3e3e3e:7"));
+        let mut maria = 9_u64.to_le_bytes().to_vec();
+        maria.extend([2, 0, 0, 0, 0]);
+        assert_eq!(named(MARIADB_GTID, 104, &maria).as_deref(), Some("2-104-9"));
+        let mut map = vec![0; 8];
+        map.extend(b"\x03app\0\x02t1\0\x01");
+        assert_eq!(table(&map).as_deref(), Some("app.t1"));
+        assert_eq!(table(&map[..12]), None, "a truncated event has no table");
+        let mut query = vec![43, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 2, 0, 1, 1];
+        query.extend(b"app\0FLUSH TABLES");
+        let mut written = Written::default();
+        take_query(&mut written, &query);
+        assert_eq!((written.connection, written.statement.as_str()), (Some(43), "FLUSH TABLES"));
+    }
+}

@@ -1,0 +1,39 @@
+//! Detects that a healed run is quiescent, so that it can end early. Only heartbeats, probes and client
+//! writes would follow.
+//!
+//! A run is quiescent if nothing but acknowledged writes has happened for ten seconds, no rejoin task or
+//! canary restart is pending, and the strict convergence check passes. Otherwise it runs to its scheduled
+//! end.
+
+use quorate::core::structure::rejoin_tasks::OrderStage;
+
+use super::{
+    check::{converges, desired_state},
+    trace::Event,
+    world::World,
+};
+
+/// Required quiet period. It is at least as long as any automatic retry: packets are retransmitted after 1.6
+/// s, steps are retried after 2 s, and nodes poll each other every 10 s.
+const REST_MS: u64 = 10_000;
+/// A client write must have been acknowledged within this time.
+const SERVED_MS: u64 = 2_000;
+
+impl World {
+    /// Records the time of any event that does not occur in a quiescent run.
+    pub fn stir_by(&mut self, event: &Event) {
+        if !matches!(event, Event::Acknowledged { .. } | Event::Compared { .. }) {
+            self.stirred_at = self.now;
+        }
+    }
+
+    pub fn is_at_rest(&self) -> bool {
+        let state = &self.group.state;
+        let waits = |stage: &OrderStage| !matches!(stage, OrderStage::Quarantined { .. });
+        self.now >= self.stirred_at + REST_MS
+            && !state.orders.values().any(|order| waits(&order.stage))
+            && state.clusters.values().all(|cluster| cluster.witness.as_ref().is_none_or(|w| w.settled))
+            && converges::without_excuse(self, SERVED_MS).is_ok()
+            && desired_state::restored(self).is_ok()
+    }
+}

@@ -1,0 +1,248 @@
+//! Inspects the product's Raft from outside: the entries on each disk as they are applied, the votes and
+//! acknowledgements that nodes send, and leadership.
+
+use std::{ops::Bound, sync::Arc};
+
+use quorate::raft::{Leadership, ports::Tree};
+
+use super::{
+    body::Piece,
+    decode,
+    sim_disk::{Crash, Lost},
+};
+use crate::{raft::Entry, trace::Event, world::World};
+
+/// Path of the vote RPC.
+const VOTE: &str = "/quorate.raft.v1.Raft/Vote";
+/// Path of the AppendEntries RPC.
+const APPEND: &str = "/quorate.raft.v1.Raft/Append";
+/// Key of the snapshot header.
+const HEAD: &[u8] = b"h";
+
+impl World {
+    /// Handles a node having applied everything up to `index`.
+    pub(super) fn seen_applied(&mut self, node: u64, boot: u64, index: u64) {
+        if self.lives(node, boot) {
+            self.catch_up_to(node, index);
+        }
+    }
+
+    /// Inspects the entries that a node has applied since the last inspection.
+    pub(super) fn catch_up(&mut self, node: u64) {
+        self.catch_up_to(node, self.applied(node));
+    }
+
+    fn catch_up_to(&mut self, node: u64, index: u64) {
+        let Some(member) = self.process(node).and_then(|process| process.member.as_mut()) else { return };
+        let from = member.seen.map_or(0, |seen| seen + 1);
+        if index < from || index == 0 {
+            return;
+        }
+        member.seen = Some(index);
+        let mut by_snapshot = false;
+        for at in from..=index {
+            match self.entry_on_disk(node, at) {
+                // Stale entries may remain in the log below an installed snapshot. They were never applied.
+                Some(entry) if self.overlaid(node, at, &entry) => by_snapshot = true,
+                Some(entry) => self.note_applied(node, at, entry),
+                None if at < self.group.next_index() => by_snapshot = true,
+                None => match self.entry_of_majority(node, at) {
+                    Some(entry) => self.note_applied(node, at, entry),
+                    None => self.broken(
+                        "state machine safety",
+                        format!(
+                            "node {node} has applied index {at}, which is on neither its own disk \
+                             nor a majority's"
+                        ),
+                    ),
+                },
+            }
+        }
+        // After a restart, a node starts from its own snapshot.
+        if by_snapshot && from > 0 {
+            self.note(Event::SnapshotInstalled { node, index });
+        }
+        self.remember_members(node);
+        if index + 1 == self.group.next_index() && self.rng.chance(4) {
+            self.compare_now(node);
+        }
+    }
+
+    /// Records an applied entry as committed, or checks it against the one already recorded.
+    fn note_applied(&mut self, node: u64, index: u64, entry: Entry) {
+        match self.group.entry(index) {
+            Some(known) if **known == entry => {}
+            Some(known) => {
+                let what = format!(
+                    "node {node} has applied another entry at index {index} (term {}) than was committed (term {})",
+                    entry.term, known.term
+                );
+                self.broken("state machine safety", what);
+            }
+            None => self.note_committed(index, &Arc::new(entry)),
+        }
+    }
+
+    /// Checks that a restarted node's applied entries match the committed log.
+    pub(super) fn compare_disk(&mut self, node: u64) {
+        for index in 0..self.group.next_index().min(self.applied(node) + 1) {
+            if let Some(entry) = self.entry_on_disk(node, index)
+                && !self.overlaid(node, index, &entry)
+            {
+                self.note_applied(node, index, entry);
+            }
+        }
+    }
+
+    /// Returns whether this entry differs from the committed one and is covered by the node's snapshot.
+    fn overlaid(&self, node: u64, index: u64, entry: &Entry) -> bool {
+        let other = self.group.entry(index).is_some_and(|known| **known != *entry);
+        let head = self.nodes.get(&node).and_then(|entry| entry.home.platter.get(Tree::Snap, HEAD));
+        other && in_snapshot(head) >= Some(index)
+    }
+
+    /// Returns the entry that a majority of the other disks have. A leader with a slow or full disk applies
+    /// it from memory.
+    fn entry_of_majority(&self, node: u64, index: u64) -> Option<Entry> {
+        let voters = &self.group.state.voters;
+        let held: Vec<Entry> =
+            voters.keys().filter(|id| **id != node).filter_map(|id| self.entry_on_disk(*id, index)).collect();
+        let is_on_majority =
+            |entry: &Entry| held.iter().filter(|other| *other == entry).count() > voters.len() / 2;
+        let at = held.iter().position(is_on_majority)?;
+        held.into_iter().nth(at)
+    }
+
+    fn entry_on_disk(&self, node: u64, index: u64) -> Option<Entry> {
+        let platter = &self.nodes.get(&node)?.home.platter;
+        let (from, to) = (index.to_be_bytes().to_vec(), (index + 1).to_be_bytes().to_vec());
+        let mut pairs = platter.range(Tree::Log, Bound::Included(from), Bound::Excluded(to)).into_iter();
+        let (key, value) = pairs.next()?;
+        // Parts without a header are not an entry.
+        (key.len() == size_of::<u64>()).then_some(())?;
+        let parts: Vec<Vec<u8>> = pairs.map(|(_, value)| value).collect();
+        Some(decode::entry(index, &value, &parts))
+    }
+
+    fn remember_members(&mut self, node: u64) {
+        let known = self.known_members(node);
+        if let Some(entry) = self.nodes.get_mut(&node).filter(|_| !known.is_empty()) {
+            entry.home.known = known;
+        }
+    }
+
+    /// Handles a change in a node's view of the leadership.
+    pub(super) fn seen_leader(&mut self, node: u64, now: Leadership) {
+        let Some(member) = self.process(node).and_then(|process| process.member.as_mut()) else { return };
+        if !now.is_leader || now.term <= member.led {
+            return;
+        }
+        member.led = now.term;
+        // A leader has voted for itself.
+        self.note_vote(node, now.term, node);
+        self.note(Event::Leads { node, term: now.term });
+    }
+
+    /// Inspects a response as a node sends it.
+    pub(super) fn overhear(&mut self, node: u64, path: &str, request: Option<&Piece>, response: &[Piece]) {
+        let (Some(Piece::Data(request)), Some(Piece::Data(response))) = (request, response.first()) else {
+            return;
+        };
+        match path {
+            VOTE => {
+                if let Some((term, for_node)) = decode::granted(response) {
+                    self.note_vote(node, term, for_node);
+                }
+            }
+            APPEND => {
+                if let Some(last) = decode::acknowledged(request, response) {
+                    self.note_acknowledged(node, last);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks that an entry is durable when a node acknowledges it.
+    fn note_acknowledged(&mut self, node: u64, last: (u64, u64)) {
+        let Some(entry) = self.nodes.get_mut(&node) else { return };
+        // A heartbeat may refer to an index below the one already acknowledged.
+        entry.home.acknowledged = entry.home.acknowledged.max(Some(last));
+        if !self.holds_for_good(node, last) {
+            let what = format!(
+                "node {node} acknowledges log index {} of term {} before it is durable",
+                last.1, last.0
+            );
+            self.broken("P9 votes and acknowledgements are durable", what);
+        }
+        self.append_acknowledged(node);
+    }
+
+    /// Discards a crashed node's unsynced writes, and checks that it keeps every acknowledged entry that it
+    /// still had.
+    pub fn crash_disk(&mut self, node: u64, how: Crash) {
+        let promised = self.nodes[&node].home.acknowledged.filter(|last| self.holds(node, *last));
+        let entry = self.nodes.get_mut(&node).expect("a node of the run");
+        let lost = entry.home.platter.crash(how, &mut self.rng);
+        if let Some((term, index)) = promised.filter(|last| !self.holds(node, *last)) {
+            let what = format!(
+                "node {node} had acknowledged log index {index} of term {term}, and lost it in a crash"
+            );
+            self.broken("P9 acknowledged entries survive a crash", what);
+        }
+        if lost.vote {
+            self.counts.reach("unsynced vote lost");
+        }
+        if lost.entries > 0 {
+            self.counts.reach("unsynced entries lost");
+        }
+        if lost.torn {
+            self.counts.reach("high-water mark write torn");
+        }
+        if lost != Lost::default() {
+            self.note(Event::LostWrites { node, lost });
+        }
+    }
+
+    /// Returns whether a node's disk has the entry, in its log or in its snapshot.
+    fn holds(&self, node: u64, (term, index): (u64, u64)) -> bool {
+        let platter = &self.nodes[&node].home.platter;
+        in_snapshot(platter.get(Tree::Snap, HEAD)) >= Some(index)
+            || self.entry_on_disk(node, index).is_some_and(|entry| entry.term == term)
+    }
+
+    /// Returns whether the entry would survive a power loss.
+    fn holds_for_good(&self, node: u64, last: (u64, u64)) -> bool {
+        let platter = &self.nodes[&node].home.platter;
+        let key = last.1.to_be_bytes();
+        in_snapshot(platter.durable(Tree::Snap, HEAD)) >= Some(last.1)
+            || self.holds(node, last) && platter.durable(Tree::Log, &key) == platter.get(Tree::Log, &key)
+    }
+
+    fn note_vote(&mut self, node: u64, term: u64, for_node: u64) {
+        let Some(entry) = self.nodes.get(&node) else { return };
+        let vote = entry.home.platter.durable(Tree::Meta, b"vote").map(|value| decode::vote(&value));
+        // A node that follows the term's leader grants no other vote in that term.
+        let keeps = |(on_record, to, leads): (u64, Option<u64>, bool)| {
+            on_record > term || on_record == term && (leads || to == Some(for_node))
+        };
+        if !vote.is_some_and(keeps) {
+            let what = format!("node {node} votes for {for_node} in term {term} before that is durable");
+            self.broken("P9 votes and acknowledgements are durable", what);
+        }
+        let incarnation = self.nodes.get(&node).map(|entry| entry.incarnation.to_string());
+        let bound = self.group.members_ever.get(&node);
+        // No incarnations are recorded before the first membership is committed.
+        if let (Some(mine), Some(bound)) = (&incarnation, bound)
+            && mine != bound
+        {
+            let what = format!("node {node} was {bound}; as {mine} it votes for {for_node} in term {term}");
+            self.broken("P9 a wiped node has no vote", what);
+        }
+        self.note(Event::Voted { node, term, for_node });
+    }
+}
+
+fn in_snapshot(head: Option<Vec<u8>>) -> Option<u64> {
+    head.and_then(|head| decode::last_in_snapshot(&head))
+}

@@ -1,0 +1,104 @@
+//! Topology changes that operators request while faults are active. They use a separate random stream, so
+//! that seeds without them are unaffected. Bare regression seeds get none.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate::{
+    core::{
+        plan::arrange::{
+            Ask,
+            change_request::{self, Reading},
+        },
+        refusal::Refusal,
+        replicated::Change,
+        structure::Cluster,
+    },
+    daemon::actors::Actors,
+    model::server::{ClusterId, ServerId},
+};
+
+use super::{
+    operator::Operation,
+    regressions::is_bare,
+    rng::Rng,
+    scenario::{Kind, Scenario},
+};
+
+/// Percentage of storm scenarios that include topology changes.
+const STORMS_PERCENT: u64 = 30;
+/// Timeout for reading a server's facts.
+const READ: Duration = Duration::from_secs(1);
+
+/// A requested topology change. Servers are given by their index among the cluster's members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wish {
+    /// Move the first server below the second.
+    Below(usize, usize),
+    /// Make the server a sibling of its source.
+    Up(usize),
+    /// Put the server's best replica above its other replicas.
+    Regroup(usize),
+    /// Swap the server with its source.
+    Swap(usize),
+    /// Move all replicas off the server.
+    Drain(usize),
+    /// Move the server's former replicas back.
+    Return(usize),
+}
+
+/// Returns the topology changes to add to a scenario.
+pub fn wishes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)> {
+    let mut rng = Rng::new(seed, "wishes");
+    let rng = &mut rng;
+    let is_bare_seed = is_bare(seed);
+    if is_bare_seed || scenario.kind != Kind::Storm || !rng.chance(STORMS_PERCENT) {
+        return Vec::new();
+    }
+    let servers = scenario.servers.len() as u64;
+    let mut one = |_| {
+        let mut pick_server = || rng.range(0, servers) as usize;
+        let (server, other) = (pick_server(), pick_server());
+        let change = match rng.range(0, 10) {
+            0..=4 => Wish::Below(server, other),
+            5 => Wish::Up(server),
+            6 => Wish::Regroup(server),
+            7 => Wish::Swap(server),
+            8 => Wish::Drain(server),
+            _ => Wish::Return(server),
+        };
+        // Leave time, because an operation may wait a minute for a server before it aborts.
+        (rng.range(7_000, scenario.faulty_until - 20_000), Operation::Arrange(change))
+    };
+    (0..8).map(&mut one).collect()
+}
+
+/// Plans the operation for a topology change as the API does. Returns `None` if there is nothing to do.
+pub async fn planned(actors: &Actors, cluster: &ClusterId, wish: Wish) -> Result<Option<Change>, Refusal> {
+    let cluster = actors.tools.read(|state| state.find_cluster(&cluster.0).cloned())?;
+    let mut reading = Reading::begin(&cluster);
+    let read = cluster.members.values().map(|member| async move {
+        let facts =
+            actors.tools.within(READ, actors.tools.ports.servers.read(&member.address)).await?.ok()?;
+        member.identity.matches(&facts.identity).then(|| (member.server.clone(), facts))
+    });
+    reading.facts = join_all(read).await.into_iter().flatten().collect();
+    let wish = change_request::Wish::Edges(ask(&cluster, wish));
+    let (start, _) = actors.tools.read(|state| change_request::start(state, &reading, &wish))?;
+    Ok((!start.stages.is_empty()).then(|| Change::StartOperation(Box::new(start))))
+}
+
+fn ask(cluster: &Cluster, change: Wish) -> Ask {
+    let members: Vec<&ServerId> = cluster.members.keys().collect();
+    let member_at = |at: usize| members[at % members.len()].clone();
+    match change {
+        Wish::Below(server, target) => {
+            Ask::Below { servers: vec![member_at(server)], target: member_at(target) }
+        }
+        Wish::Up(server) => Ask::Up { servers: vec![member_at(server)] },
+        Wish::Regroup(of) => Ask::Regroup { of: member_at(of) },
+        Wish::Swap(server) => Ask::Swap { server: member_at(server) },
+        Wish::Drain(server) => Ask::Drain { servers: vec![member_at(server)] },
+        Wish::Return(server) => Ask::Return { servers: vec![member_at(server)] },
+    }
+}
