@@ -125,8 +125,11 @@ async fn rescue(work: impl Future<Output = anyhow::Result<Rescued>>, json: bool)
 fn start_log(journal: Journal, color: Color) {
     // h2 warns about every malformed frame, so anyone who can reach a port could fill the disk. openraft
     // warns about every heartbeat to a node that is down, which `raft::peers` reports only once.
-    let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=error,h2=error"));
+    let filter = std::env::var("QUORATE_LOG")
+        .ok()
+        // Filters written for release 0.1 name the daemon's module `server`.
+        .and_then(|filter| filter.replace("quorate::server", "quorate::daemon").parse().ok())
+        .unwrap_or_else(|| tracing_subscriber::EnvFilter::new("info,openraft=error,h2=error"));
     let colour = match color {
         Color::Auto => std::io::stderr().is_terminal(),
         Color::Always => true,
