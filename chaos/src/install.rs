@@ -187,7 +187,7 @@ mod tests {
     const MARIADB: &str = "mariadbd  Ver 11.8.6-MariaDB-0+deb13u1 from Debian for debian-linux-gnu on x86_64";
 
     #[test]
-    fn each_release_is_spoken_to_in_its_own_words() {
+    fn statements_are_translated_for_each_version() {
         let translate = |program: &str, text: &str| Release::read(program).unwrap().words(text);
         for (newest, of_8_0) in [
             ("RESET BINARY LOGS AND GTIDS", "RESET MASTER"),

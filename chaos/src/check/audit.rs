@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn once_is_once() {
+    fn missing_or_duplicate_events_are_violations() {
         assert_eq!(check(&Evidence::failover()), Verdict::default());
         let twice = with(|e| e.push(event(20, 1400.0, "recovery_ended", None, Some(10))));
         assert_eq!(check(&twice).violations.len(), 1);

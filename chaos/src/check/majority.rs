@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn each_must_be_another_voters_fresh_and_of_the_same_failure() {
+    fn verdicts_must_be_fresh_matching_and_from_distinct_voters() {
         let corruptions: [fn(&mut Value); 5] = [
             |r| r["evidence"][1]["node"] = json!(1),
             |r| r["evidence"][1]["voter"] = json!(false),

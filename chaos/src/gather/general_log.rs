@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn mariadb_s_statements_lie_between_looks_of_the_rig() {
+    fn mariadb_statements_are_dated_by_the_surrounding_polls() {
         let poll = |thread: u64, at: f64| {
             format!("\t\t    {thread:2} Query\t{}\n", stamped("SELECT @@read_only", at))
         };

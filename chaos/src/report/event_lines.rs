@@ -186,7 +186,15 @@ pub mod tests {
     }
 
     #[test]
-    fn it_is_told_in_order() {
+    fn verdicts_of_this_and_earlier_releases_are_parsed() {
+        for message in ["node 12 reports DeadPrimary: refused", "node 12 says DeadPrimary: refused"] {
+            assert_eq!(parse_verdict(message), Some((12, "DeadPrimary: refused")));
+        }
+        assert_eq!(parse_verdict("node 2 took over recovery 10"), None);
+    }
+
+    #[test]
+    fn lines_are_in_time_order() {
         let rendered: Vec<String> =
             lines(&story()).iter().map(|l| format!("{} {} {}: {}", l.at, l.sort, l.who, l.text)).collect();
         assert_eq!(

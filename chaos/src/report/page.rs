@@ -147,7 +147,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_page_needs_nothing_else_and_shows_text_as_text() {
+    fn the_page_is_self_contained_and_escapes_text() {
         let mut trace = story();
         trace["record"]["violations"] = json!(["lost <b>3</b>"]);
         let page = page("a & b", &[trace]);
