@@ -218,7 +218,7 @@ fn use_trees_are_read() {
 
 #[test]
 fn imports_match_the_architecture_table() {
-    let (table, mut broken, mut used) = (table(), Vec::new(), BTreeSet::new());
+    let (table, mut broken, mut used) = (arrows(), Vec::new(), BTreeSet::new());
     let parts: BTreeSet<&str> = table.iter().map(|(part, _)| part.as_str()).chain(["proto"]).collect();
     for source in sources().iter().filter(|s| s.part != "lib" && s.part != "compat") {
         let Some((part, allowed)) = table.iter().find(|(part, _)| *part == source.part) else {

@@ -100,7 +100,7 @@ async fn a_session_younger_than_the_permit_sends_nothing(install: Install) {
     assert!(!server.facts().await.writable());
 }
 
-async fn a_frozen_server_ends_unknown_and_the_session_is_dropped(install: Install) {
+async fn a_step_on_a_frozen_server_has_an_unknown_outcome_and_drops_the_session(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let target = server.target().await;
@@ -122,7 +122,7 @@ async fn a_frozen_server_ends_unknown_and_the_session_is_dropped(install: Instal
     assert!(server.facts().await.writable());
 }
 
-async fn a_fence_sent_to_a_frozen_server_lands_when_it_thaws(install: Install) {
+async fn a_fence_sent_to_a_frozen_server_takes_effect_when_it_thaws(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let target = server.target().await;
@@ -140,7 +140,7 @@ async fn a_fence_sent_to_a_frozen_server_lands_when_it_thaws(install: Install) {
     assert!(!report.facts.expect("facts").writable());
 }
 
-async fn a_session_cut_after_a_pause_is_opened_again(install: Install) {
+async fn a_prepared_session_is_reopened_after_it_is_dropped_or_killed(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let target = server.target().await;
@@ -157,7 +157,7 @@ async fn a_session_cut_after_a_pause_is_opened_again(install: Install) {
     server.until("no session is open", lock_holder, |id| id.is_none()).await;
 }
 
-async fn a_missing_grant_is_refused_in_the_servers_words(install: Install) {
+async fn a_missing_grant_is_refused_with_the_servers_message(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let revoke = match install.flavor {
         Flavor::MySql => "REVOKE SYSTEM_VARIABLES_ADMIN ON *.* FROM 'quorate'@'%'",
@@ -173,7 +173,7 @@ async fn a_missing_grant_is_refused_in_the_servers_words(install: Install) {
     assert!(server.facts().await.writable());
 }
 
-async fn a_silent_source_does_not_hold_a_stop_beyond_its_deadline(install: Install) {
+async fn a_silent_source_does_not_delay_a_stop_beyond_its_deadline(install: Install) {
     let (primary, replica) = pair(&install).await;
     let executor = executor(1);
     let target = replica.target().await;

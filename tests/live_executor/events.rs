@@ -38,7 +38,7 @@ async fn grant(server: &Server, flavor: Flavor) {
 }
 
 /// The event's definer is an administrator, which MariaDB's `read_only` does not restrict.
-async fn events_stop_with_a_fence_and_wake_with_the_server(install: Install) {
+async fn a_fence_disables_events_and_unfencing_enables_them(install: Install) {
     let server = with_scheduler(&install, 1).await;
     grant(&server, install.flavor).await;
     let (executor, target) = (executor(1), server.target().await);

@@ -37,7 +37,7 @@ fn wait_sessions(flavor: Flavor) -> &'static str {
     }
 }
 
-async fn a_commit_that_waits_for_an_ack_is_cut_off_without_one(install: Install) {
+async fn a_fence_disconnects_waiting_commits_without_acknowledging_them(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let target = server.target().await;
@@ -87,7 +87,7 @@ async fn a_fence_kills_what_blocks_it(install: Install) {
     );
 }
 
-async fn a_polite_switch_gives_up_and_leaves_the_server_writable(install: Install) {
+async fn make_read_only_gives_up_on_a_lock_and_leaves_the_server_writable(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let target = server.target().await;
@@ -136,7 +136,7 @@ async fn a_candidate_that_lost_what_it_must_hold_takes_no_writes(install: Instal
     );
 }
 
-async fn an_old_primary_that_lost_its_own_is_opened_by_hand_only(install: Install) {
+async fn an_old_primary_that_lost_transactions_must_be_made_writable_manually(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let target = server.target().await;

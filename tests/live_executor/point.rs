@@ -49,7 +49,7 @@ async fn a_named_channel_is_used_under_its_name(install: Install) {
     assert!(report.facts.expect("facts").channels.is_empty());
 }
 
-async fn a_fenced_server_is_pointed_and_seen_again(install: Install) {
+async fn a_fenced_server_becomes_a_read_only_replica(install: Install) {
     use mysql_async::prelude::Queryable;
     let (primary, replica) = pair(&install).await;
     let executor = executor(1);
@@ -78,7 +78,7 @@ async fn a_fenced_server_is_pointed_and_seen_again(install: Install) {
     );
 }
 
-async fn a_source_that_lets_nobody_in_is_unknown_and_mended_by_the_next_try(install: Install) {
+async fn a_rejected_login_gives_an_unknown_outcome_and_a_retry_fixes_it(install: Install) {
     let source = Server::start(&install, 1, &[]).await;
     let replica = Server::start(&install, 2, &[]).await;
     let special_password = r#"canary'; \ " -- ü"#;
@@ -112,7 +112,7 @@ async fn a_source_that_lets_nobody_in_is_unknown_and_mended_by_the_next_try(inst
 
 /// The quarantine of a returning primary and the problem `ReplicaLostItsOwn` both rely on this server
 /// behaviour.
-async fn what_a_server_wrote_itself_and_lost_is_never_sent_to_it(install: Install) {
+async fn a_server_never_gets_back_its_own_lost_transactions(install: Install) {
     let (old, new) = pair(&install).await;
     for v in 1..=3 {
         old.sql(&format!("INSERT INTO app.t (v) VALUES ({v})")).await;

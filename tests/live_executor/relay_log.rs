@@ -57,7 +57,7 @@ fn drain(until: &GtidSet) -> Action {
     Action::Drain { channel: channel(), until: until.clone() }
 }
 
-async fn the_sets_are_read_after_the_stop(install: Install) {
+async fn gtid_sets_are_read_after_the_receiver_has_stopped(install: Install) {
     let (primary, replica) = pair(&install).await;
     let executor = executor(1);
     let target = replica.target().await;
@@ -89,7 +89,7 @@ async fn the_sets_are_read_after_the_stop(install: Install) {
     writer.abort();
 }
 
-async fn received_transactions_survive_revocation_with_a_stopped_applier(install: Install) {
+async fn stopping_the_receiver_keeps_the_relay_log_of_a_stopped_applier(install: Install) {
     let (_primary, replica, facts) = with_unapplied(&install, 3).await;
     let executor = executor(1);
     let target = replica.target().await;
@@ -133,7 +133,7 @@ async fn a_stopped_pair_of_threads_is_not_started_over_unapplied_relay_log(insta
     assert!(replica.facts().await.in_hand().contains(&facts.executed), "a step lost received transactions");
 }
 
-async fn a_drain_ends_unknown_in_time_and_refused_by_an_error(install: Install) {
+async fn catching_up_is_unknown_after_a_timeout_and_refused_after_an_error(install: Install) {
     let (primary, replica) = pair(&install).await;
     let executor = executor(1);
     let target = replica.target().await;
@@ -188,7 +188,7 @@ async fn pointing_elsewhere_applies_what_was_received_first(install: Install) {
     replica.until("the relay log is applied", "SELECT COUNT(*) FROM app.t", |n| n == Some("4")).await;
 }
 
-async fn pointing_elsewhere_keeps_what_a_slow_applier_has_before_it(install: Install) {
+async fn pointing_elsewhere_keeps_the_backlog_of_a_slow_applier(install: Install) {
     let (mut primary, replica) = pair(&install).await;
     let other = Server::start(&install, 3, &[]).await;
     let mut holder = replica.root().await;
@@ -229,7 +229,7 @@ async fn pointing_elsewhere_keeps_what_a_slow_applier_has_before_it(install: Ins
     assert_eq!(replica.facts().await.channels[0].source, other.address());
 }
 
-async fn a_witness_is_restarted_and_loses_nothing(install: Install) {
+async fn restarting_a_canary_replicas_receiver_loses_nothing(install: Install) {
     let (primary, replica) = pair(&install).await;
     let executor = executor(1);
     let target = replica.target().await;
@@ -252,7 +252,7 @@ async fn a_witness_is_restarted_and_loses_nothing(install: Install) {
     replica.until("the replica receives again", "SELECT COUNT(*) FROM app.t", |n| n == Some("3")).await;
 }
 
-async fn no_receiver_is_restarted_beside_a_stopped_applier(install: Install) {
+async fn the_receiver_is_not_restarted_while_the_applier_is_stopped(install: Install) {
     let (_primary, replica, primary_facts) = with_unapplied(&install, 3).await;
     let executor = executor(1);
     let target = replica.target().await;
@@ -261,7 +261,7 @@ async fn no_receiver_is_restarted_beside_a_stopped_applier(install: Install) {
     assert!(replica.facts().await.in_hand().contains(&primary_facts.executed), "the relay log is intact");
 }
 
-async fn pointing_stops_no_receiver_beside_an_applier_that_stops_again(install: Install) {
+async fn pointing_keeps_the_receiver_running_if_the_applier_fails_again(install: Install) {
     let (primary, replica) = pair(&install).await;
     let switch = match install.flavor {
         Flavor::MySql => "super_read_only",
@@ -310,7 +310,7 @@ async fn pointing_stops_no_receiver_beside_an_applier_that_stops_again(install: 
     }
 }
 
-async fn a_position_judged_while_the_applier_worked_fetches_nothing_again(install: Install) {
+async fn pointing_with_an_outdated_position_fetches_nothing_twice(install: Install) {
     let (primary, replica) = pair(&install).await;
     primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
     replica.until("the first row", "SELECT COUNT(*) FROM app.t", |n| n == Some("1")).await;

@@ -57,7 +57,7 @@ async fn a_full_server_is_entered_by_its_administrative_port() {
     .await;
 }
 
-async fn executor_sessions_of_other_nodes_are_ended(install: Install) {
+async fn executor_sessions_of_other_nodes_are_killed(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let target = server.target().await;
     let others = [executor(2), executor(3)];
@@ -133,7 +133,7 @@ async fn a_receiver_that_was_started_is_not_stopped_by_another_node(install: Ins
     }
 }
 
-async fn a_session_left_behind_by_this_node_is_ended_first(install: Install) {
+async fn a_stale_session_of_this_node_is_killed_first(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let target = server.target().await;
     let earlier = executor(1);
@@ -151,7 +151,7 @@ async fn a_session_left_behind_by_this_node_is_ended_first(install: Install) {
 /// A new leader checks the session locks to verify that a node has no sessions left. A session that was
 /// already open, but took its lock after that check, must not run a step that was permitted in the earlier
 /// term. Simulation seed 3003285 covers this case.
-async fn a_session_that_took_its_mark_behind_the_permit_is_not_covered_by_it(install: Install) {
+async fn a_permit_does_not_cover_a_session_that_took_its_lock_later(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let target = server.target().await;
     let earlier = executor(1);
@@ -220,7 +220,7 @@ async fn blockers_are_listed_and_writers_killed(install: Install) {
 }
 
 /// An event's worker thread has no client connection, but it writes like a client.
-async fn a_scheduled_event_at_work_is_a_writer(install: Install) {
+async fn a_running_scheduled_event_is_listed_as_a_blocker(install: Install) {
     let server = Server::start(&install, 1, &["--event-scheduler=ON"]).await;
     let (executor, target) = (executor(1), server.target().await);
     let body = "BEGIN START TRANSACTION; INSERT INTO app.t (v) VALUES (7); DO SLEEP(30); COMMIT; END";

@@ -74,7 +74,7 @@ async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install)
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("does not offer TLS")), "{end}");
 }
 
-async fn a_server_that_was_promoted_gets_back_what_its_channel_had(install: Install) {
+async fn a_former_primary_gets_its_earlier_tls_settings_back(install: Install) {
     let certificates = Papers::new();
     let (one, two) = (certificates.start(&install, 1).await, certificates.start(&install, 2).await);
     two.follow(&one).await;
@@ -104,7 +104,7 @@ async fn a_server_that_was_promoted_gets_back_what_its_channel_had(install: Inst
 }
 
 /// If the configured replication user or password is wrong, the replica keeps using its current account.
-async fn a_replica_keeps_its_account_where_ours_is_not_let_in(install: Install) {
+async fn a_replica_keeps_its_account_if_the_configured_one_is_rejected(install: Install) {
     let (one, two) = pair(&install).await;
     let three = Server::start(&install, 3, &[]).await;
     for (user, password) in [("repl", "canary-wrong"), ("nobody", "canary-wrong")] {
@@ -135,7 +135,7 @@ async fn a_replica_keeps_its_account_where_ours_is_not_let_in(install: Install) 
     assert!(report.note.contains("now uses the configured one"), "{}", report.note);
 }
 
-async fn what_is_missing_on_a_server_is_found(install: Install) {
+async fn missing_grants_are_found(install: Install) {
     use quorate::{core::analysis::checks::grants::missing, model::access::Login};
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);

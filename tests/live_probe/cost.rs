@@ -60,7 +60,7 @@ mod line {
     on_both_ignored! { overhead_of_a_session_over_the_driver }
 
     /// Compares the same round trips through the bare driver and through a `Session`.
-    async fn the_line_under_a_session(install: Install) {
+    async fn overhead_of_a_session_over_the_driver(install: Install) {
         const TRIPS: u32 = 5_000;
         let server = Server::start(&install, 1, &[]).await;
         let mut conn = server.root().await;

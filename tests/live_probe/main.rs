@@ -113,7 +113,7 @@ on_both! {
     a_closed_idle_connection_is_reported_at_once,
 }
 
-async fn the_end_of_an_idle_connection_is_told_at_once(install: Install) {
+async fn a_closed_idle_connection_is_reported_at_once(install: Install) {
     let mut server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, slow());
     let first = watch.next().await;

@@ -49,7 +49,7 @@ async fn facts_of_a_pair_are_read(install: Install) {
     assert!(reading.facts.channels.is_empty() && reading.facts.writable());
 }
 
-async fn a_frozen_server_is_silent_and_its_late_answer_is_told(install: Install) {
+async fn a_frozen_server_is_silent_and_its_late_response_is_reported(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, ProbeSettings { interval: Duration::from_millis(250), ..slow() });
     watch.until("a response over the held connection", |event| is_answer(event) && !event.fresh).await;
@@ -64,7 +64,7 @@ async fn a_frozen_server_is_silent_and_its_late_answer_is_told(install: Install)
     assert!(late.ended > fresh.ended);
 }
 
-async fn an_urgent_look_at_a_frozen_server_ends_at_its_bound(install: Install) {
+async fn an_urgent_probe_of_a_frozen_server_ends_at_its_timeout(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, slow());
     watch.until("a response", is_answer).await;
@@ -80,7 +80,7 @@ async fn an_urgent_look_at_a_frozen_server_ends_at_its_bound(install: Install) {
     assert!(is_answer(&pending.await.expect("a probe result")));
 }
 
-async fn an_urgent_look_at_a_living_server_goes_over_a_new_connection(install: Install) {
+async fn an_urgent_probe_of_a_healthy_server_uses_a_new_connection(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, slow());
     watch.until("a response", is_answer).await;
@@ -91,7 +91,7 @@ async fn an_urgent_look_at_a_living_server_goes_over_a_new_connection(install: I
     watch.until("an inventory", |event| facts(event).is_some_and(|f| f.replicas.is_some())).await;
 }
 
-async fn a_suspected_server_is_met_soon_after_it_thaws(install: Install) {
+async fn a_suspected_server_is_reached_soon_after_it_thaws(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     server.freeze();
     let mut watch = Watch::of(&server, ProbeSettings { mode: Mode::Suspected, ..slow() });
@@ -108,7 +108,7 @@ async fn a_suspected_server_is_met_soon_after_it_thaws(install: Install) {
     server.until("one session", session_count, |n| n == Some("1")).await;
 }
 
-async fn a_full_server_lives(install: Install) {
+async fn a_server_without_free_connections_counts_as_alive(install: Install) {
     let server = Server::start(&install, 1, &["--max-connections=10"]).await;
     let mut held = Vec::new();
     while let Ok(conn) = mysql_async::Conn::new(server.app_opts()).await {
@@ -128,7 +128,7 @@ async fn a_full_server_lives(install: Install) {
     assert!(event.outcome.spoke());
 }
 
-async fn a_shutdown_is_told(install: Install) {
+async fn a_shutdown_is_reported(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let mut watch = Watch::of(&server, slow());
     watch.until("a response", is_answer).await;

@@ -102,7 +102,7 @@ async fn start(install: &Install, options: &[String]) -> Server {
     Server::start(install, 1, &options).await
 }
 
-async fn tls_is_checked_and_each_trouble_is_named(install: Install) {
+async fn certificates_are_verified_and_each_failure_is_named(install: Install) {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     ours.sign("server", [127, 0, 0, 1], 2100);
     ours.sign("elsewhere", [127, 0, 0, 9], 2100);
